@@ -6,7 +6,6 @@ of restored backups.
 
 Relays keep the order of the rows of one key, but a program may enqueue its own row ahead of them.
 If the later call counts, as with debounce, that row leaves a mark, to which earlier ones give way.
-So does the last of several rows in a batch: the first might start before the next could replace it.
 """
 
 from collections import defaultdict
@@ -96,10 +95,10 @@ async def _enqueue(
 ) -> dict[str, JobId]:
     jobs = await _superseding(store, rows)
     rest = [row for row in rows if row.id not in jobs]
-    last_for = _coalesced(rest)
-    ahead = set(last_for.values())
+    earlier = _coalesced(rest)
+    last_for = {row.id: last for last, others in earlier.items() for row in others}
     news = {
-        row.id: _guarded(store, row, lease, is_ahead=is_ahead or row.id in ahead)
+        row.id: _guarded(store, row, earlier.get(row.id, ()), lease, is_ahead=is_ahead)
         for row in rest
         if row.id not in last_for
     }
@@ -109,21 +108,20 @@ async def _enqueue(
     return jobs | await _count_as(store, unique, lease)
 
 
-def _coalesced(rows: Sequence[Row]) -> dict[str, str]:
-    """Map rows to the last one with their unique key, if that can stand for all of them."""
+def _coalesced(rows: Sequence[Row]) -> dict[str, list[Row]]:
+    """Return the earlier rows for which the last row of a unique key stands, by its id.
+
+    Enqueued one by one, an overdue job could start before the next row has replaced it.
+    """
     by_key = defaultdict[str, list[Row]](list)
     for row in rows:
         by_key[row.new.job.unique].append(row)
     return {
-        row.id: last.id
+        last.id: earlier
         for *earlier, last in by_key.values()
         if _gives_way(last)
         and not last.new.wait_max_ms  # which counts from the first call
-        and all(
-            each.new.when_taken is last.new.when_taken and each.time_us < last.time_us
-            for each in earlier
-        )
-        for row in earlier
+        and all(each.new.when_taken is last.new.when_taken for each in earlier)
     }
 
 
@@ -205,9 +203,11 @@ def _later_marks(store: JobStore, row: Row) -> tuple[bytes, bytes]:
     return marks + b"%016x" % (row.time_us + 1), ops.prefix_end(marks)
 
 
-def _guarded(store: JobStore, row: Row, lease: int, *, is_ahead: bool) -> NewJob:
-    new, receipts = row.new, [_prefix(store, row.id)]
-    guards = [ops.missing(receipts[0], prefix=True)]
+def _guarded(
+    store: JobStore, row: Row, earlier: Sequence[Row], lease: int, *, is_ahead: bool
+) -> NewJob:
+    new, receipts = row.new, [_prefix(store, each.id) for each in (row, *earlier)]
+    guards = [ops.missing(each, prefix=True) for each in receipts]
     if _gives_way(row):
         low, high = _later_marks(store, row)
         guards.append(replace(ops.missing(low), range_end=high))

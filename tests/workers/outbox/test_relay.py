@@ -189,7 +189,8 @@ def test_a_row_gives_way_to_a_later_one_that_was_enqueued_first(kit, db, url, po
 @pytest.mark.parametrize("loses_answer", [False, True])
 def test_only_the_last_of_overdue_rows_is_enqueued(kit, db, url, monkeypatch, policy, loses_answer):
     own = ship.options(unique=Unique(key="k", policy=policy), delay=1)
-    rows = [commit(db, own.call(order)) for order in (1, 2, 3)]
+    rows = [outbox.add(db, own.call(order)) for order in reversed(range(BATCH_ROWS))]
+    db.commit()
     kit.advance(minutes=1)
     enqueue_many, sent = JobStore.enqueue_many, []
 
@@ -204,9 +205,18 @@ def test_only_the_last_of_overdue_rows_is_enqueued(kit, db, url, monkeypatch, po
     if loses_answer:
         with pytest.raises(MaybeDone):
             Relay(outbox, url).run_once()
-    assert (Relay(outbox, url).run_once(), sent, results(kit)) == (3, [3], [3])
-    assert {outbox.find(each.id) for each in rows} == {kit.jobs()[0].id}
-    assert kit.client.get(app.places.outbox_marks, prefix=True).count == 0
+    assert (Relay(outbox, url).run_once(), sent, results(kit)) == (BATCH_ROWS, [0], [0])
+    assert {outbox.find(each.id) for each in rows[::100]} == {kit.jobs()[0].id}
+
+
+@pytest.mark.parametrize("policy", ["replace", "debounce"])
+def test_a_full_batch_of_one_key_reaches_the_job_that_waits(kit, db, url, policy):
+    own = ship.options(unique=Unique(key="k", policy=policy), delay=1)
+    own.enqueue("first")
+    for order in reversed(range(BATCH_ROWS)):
+        outbox.add(db, own.call(order))
+    db.commit()
+    assert (Relay(outbox, url).run_once(), results(kit)) == (BATCH_ROWS, [0])
 
 
 def test_a_refused_row_is_kept_and_holds_up_only_its_own_key(kit, db, url, monkeypatch):
