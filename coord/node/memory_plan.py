@@ -14,7 +14,6 @@ _BUFFERS_BYTES = 640 * MIB  # the log, answers and messages at their full sizes
 _WORKING_SHARE = 0.45  # at most so much is kept for those and for the following
 _ERROR_SHARE = 0.15  # by which the estimate of the data may be too low
 _RESERVE_SHARE = 0.3  # of the memory for data: for the history, and for work that drains a backlog
-_REPLY_BYTES_MIN = 4 * MIB
 
 
 class MemoryAlarm(IntEnum):
@@ -46,7 +45,7 @@ class MemoryPlan:
             return plan
         room = plan.share(1, maxsize)
         working = min(_WORKING_SHARE * room, _BUFFERS_BYTES + _ERROR_SHARE * room)
-        reply_bytes = max(plan.share(24, limits.REPLY_BYTES_MAX), _REPLY_BYTES_MIN)
+        reply_bytes = max(plan.share(24, limits.REPLY_BYTES_MAX), limits.REPLY_BYTES_MIN)
         return attrs.evolve(
             plan,
             full_bytes=int((room - working) * (1 - _RESERVE_SHARE)),

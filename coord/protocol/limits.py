@@ -17,6 +17,7 @@ TXN_DEPTH_MAX = 8  # nested transactions
 RANGE_LIMIT_MAX = 100_000  # keys in one answer; read more page by page
 # Size of one answer; larger ones are refused with the advice to read page by page.
 REPLY_BYTES_MAX = 32 * MIB
+REPLY_BYTES_MIN = 4 * MIB  # what members with little memory lower that to
 ANSWER_WINDOW_BYTES = 64 * MIB  # unprocessed answers per connection; then the node waits
 SCAN_KEYS_MAX = 250_000  # after so many, a transaction begins no further scan of a large range
 EXPIRY_KEYS_MAX = 4096  # leases and their keys that one entry ends; the next one continues

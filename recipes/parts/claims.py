@@ -19,7 +19,7 @@ from typing import Protocol, runtime_checkable
 
 from coord.client import ops
 from coord.client.shield import outlasting
-from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
+from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply
 from coord.recipes.errors import session_ends, session_lost
@@ -190,7 +190,7 @@ class Claimer:
     async def recover(self) -> list[KeyValue]:
         """Look up all held keys, including claims whose answers were lost."""
         await self._stop_undoing()
-        self._record_replies((await self._settled()).replies)
+        self._record_replies(await self._settled())
         self._in_doubt = False
         return list(self._holding.values())
 
@@ -235,15 +235,28 @@ class Claimer:
 
     async def _unnoticed(self) -> list[KeyValue]:
         """Find keys under our prefix and lease that were claimed, but whose answer was lost."""
-        if not self._notes:
-            return self._record_replies((await self._client.get(self._target, prefix=True),))
-        return self._record_replies((await self._client.txn(success=self._reading())).replies)
+        return self._record_replies(await self._look_up())
 
-    def _reading(self) -> list[TxnOp]:
-        reads: list[TxnOp] = [ops.get(self._target, prefix=True)]
-        if self._notes:
-            reads.append(ops.get(self._notes, prefix=True, keys_only=True))
-        return reads
+    async def _look_up(self, *writes: TxnOp) -> Sequence[Reply]:
+        """Read the keys under our prefix and the notes, in one transaction with `writes`."""
+        notes = [ops.get(self._notes, prefix=True, keys_only=True)] if self._notes else []
+        client, rest = self._client, [*notes, *writes]
+        try:
+            if not rest:
+                return (await client.get(self._target, prefix=True),)
+            return (await client.txn(success=[ops.get(self._target, prefix=True), *rest])).replies
+        except Refused as error:
+            if error.code is not ErrorCode.REPLY_TOO_LARGE:
+                raise
+        # Each claim fitted into an answer, but all together do not.
+        listing = ops.get(self._target, prefix=True, keys_only=True)
+        names, *others = (await client.txn(success=[listing, *rest])).replies
+        assert isinstance(names, RangeReply)
+        kvs: list[KeyValue] = []
+        for name in names.kvs:
+            found = (await client.get(name.key)).kvs
+            kvs += [kv for kv in found if kv.create_revision == name.create_revision]
+        return (RangeReply(names.revision, tuple(kvs)), *others)
 
     def _record_replies(self, replies: Iterable[Reply]) -> list[KeyValue]:
         held, *others = [each for each in replies if isinstance(each, RangeReply)]
@@ -260,11 +273,11 @@ class Claimer:
         self._holding.update((kv.key, kv) for kv in fresh)
         return fresh
 
-    async def _settled(self) -> TxnReply:
+    async def _settled(self) -> Sequence[Reply]:
         """Read what is under our prefix once none of our claims can still take effect."""
         # The delete matches nothing, but makes this a write. A write tells the members which
         # earlier ones are given up, so these are no longer carried out.
-        return await self._client.txn(success=[*self._reading(), ops.delete(self._target)])
+        return await self._look_up(ops.delete(self._target))
 
     def undo(self, claimed: Iterable[KeyValue] = ()) -> None:
         """Give back in the background what a cancelled or failed call has claimed.
@@ -302,7 +315,7 @@ class Claimer:
         await self._asked()
         while not self.session.lost.is_set():
             try:
-                fresh = self._record_replies((await self._settled()).replies)
+                fresh = self._record_replies(await self._settled())
                 for kv in fresh:
                     # All before the first await, so that none appears to be held.
                     self.let_go(kv.key)

@@ -18,7 +18,7 @@ from coord.client import ops
 from coord.client.tasks import join
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
-from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX
+from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MIN
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.recipes.errors import session_ends
@@ -289,7 +289,7 @@ def _is_all(kvs: Sequence[KeyValue], limit: int) -> bool:
     """Tell whether a claim emptied the queue: it was cut off neither by its limit nor by size."""
     if len(kvs) >= limit:
         return False
-    return sum(len(kv.value) + 2 * KEY_BYTES_MAX for kv in kvs) < REPLY_BYTES_MAX // 2
+    return sum(len(kv.value) + 2 * KEY_BYTES_MAX for kv in kvs) < REPLY_BYTES_MIN // 2
 
 
 class Fetcher:

@@ -21,7 +21,7 @@ from coord.client.shield import outlasting
 from coord.client.tasks import join
 from coord.errors import MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
-from coord.protocol.limits import REPLY_BYTES_MAX
+from coord.protocol.limits import REPLY_BYTES_MIN
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
@@ -298,7 +298,7 @@ class LeftJobs:
                 largest = max(largest, len(kv.value))
             else:
                 stale.append(entry)
-        count = max(1, REPLY_BYTES_MAX // (4 * largest))  # the reply has each job twice
+        count = max(1, REPLY_BYTES_MIN // (4 * largest))  # the reply has each job twice
         # In an open queue, an entry would let its job overtake older and more urgent ones.
         shut = self._at.shut
         closed = msgspec.structs.replace(ops.exists(shut), range_end=ops.prefix_end(shut))

@@ -1,18 +1,24 @@
-"""A new worker drains a backlog, although the cluster has used up even its reserve of memory."""
+"""A new worker drains a backlog, although the cluster has little memory or none left."""
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from coord.errors import ErrorCode
 from coord.node.clients.growth import GrowthFilter
-from coord.node.memory_plan import MemoryAlarm
+from coord.node.memory_plan import MemoryAlarm, MemoryPlan
+from coord.protocol.frames import Batch
+from coord.protocol.limits import MIB
 from coord.protocol.requests import ErrorReply, Reply, WriteOp
+from coord.recipes.parts.claims import Claimer
+from coord.testing import local
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import result, working
+from coord.workers.worker.fetcher import _is_all
 
 APP = """
 from coord.workers import App
@@ -45,3 +51,24 @@ async def test_a_new_worker_completes_jobs(tmp_path: Path, monkeypatch: pytest.M
     cluster.has_alarm = True
     async with working(store.client, "alarm_app:app"), asyncio.timeout(60):
         assert [result(await store.wait(job)) for job in jobs] == [1, 1, 1]
+
+
+@pytest.fixture
+def small_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local, "Batch", partial(Batch, budget=MemoryPlan.of(MIB).budget))
+
+
+@pytest.mark.usefixtures("small_answers")
+@pytest.mark.parametrize("size_bytes", [300_000, MIB])
+@in_loop
+async def test_large_jobs_are_all_claimed_and_found_again(size_bytes: int) -> None:
+    client = LocalCluster().client()
+    for number in range(16):
+        await client.put(f"ready/{number:02}", bytes(size_bytes))
+    async with client.session() as session:
+        claimer = Claimer(client, session, b"ready/", b"held/")
+        while not _is_all(await claimer.try_claim(100), 100):
+            pass
+        assert len(claimer.holding) == 16
+        unaware = Claimer(client, session, b"ready/", b"held/")
+        assert await unaware.recover() == list(claimer.holding.values())
