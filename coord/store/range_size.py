@@ -21,26 +21,27 @@ _value = attrgetter("value")
 def read_size(space: Keyspace, op: Range) -> SizeReply:
     """Answer a Range with `size`, from the current keys."""
     low, high = op.key, high_of(op.range_end) if op.range_end else next_bytes(op.key)
+    count = space.count(low, high)
+    space.account.charge_scan(min(count, PAGE_KEYS))
     keys = space.live.slice(low, high, PAGE_KEYS + 1)
     next_key = keys.pop() if len(keys) > PAGE_KEYS else b""
-    size_bytes, next_packed, work = _packed_bytes(space.packed, low, next_key or high)
-    space.account.charge_scan(len(keys) + work)
+    size_bytes, next_packed = _packed_bytes(space.packed, low, next_key or high)
     if next_packed:
         keys, next_key = [key for key in keys if key < next_packed], next_packed
     values = map(_value, map(space.latest.__getitem__, keys))
     size_bytes += sum(map(len, keys)) + sum(map(len, values))
-    return SizeReply(space.revision, space.count(low, high), size_bytes, next_key)
+    return SizeReply(space.revision, count, size_bytes, next_key)
 
 
-def _packed_bytes(packed: PackedKeys, low: bytes, high: bytes | None) -> tuple[int, bytes, int]:
-    """Return the size of a page, the key at which the next one begins, and the work."""
+def _packed_bytes(packed: PackedKeys, low: bytes, high: bytes | None) -> tuple[int, bytes]:
+    """Return the size of a page, and the key at which the next one begins."""
     size_bytes = work = 0
     for block in packed.blocks(low, high):
         if work >= PAGE_KEYS:
-            return size_bytes, block.first, work
+            return size_bytes, block.first
         if not block.gone and low <= block.first and (high is None or block.last < high):
             size_bytes, work = size_bytes + block.count * block.key_bytes, work + 1
         else:
             size_bytes += kvs_bytes(packed.rows(block, low, high))
             work += 4 * KEYS_MAX
-    return size_bytes, b"", work
+    return size_bytes, b""

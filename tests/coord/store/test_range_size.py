@@ -2,7 +2,17 @@
 
 import pytest
 
-from coord.protocol.requests import DeleteRange, Put, Range, RangeReply, SizeReply
+from coord.protocol.frames import Budget
+from coord.protocol.requests import (
+    DeleteRange,
+    ErrorReply,
+    Put,
+    Range,
+    RangeReply,
+    SizeReply,
+    Txn,
+    TxnReply,
+)
 from coord.store import range_size
 from coord.store.sizes import kvs_bytes
 from tests.coord.store.test_packer import ended
@@ -23,3 +33,10 @@ def test_the_pages_add_up(monkeypatch: pytest.MonkeyPatch, page_keys: int) -> No
         assert isinstance(page, SizeReply)
         low, size_bytes = page.next_key, size_bytes + page.size_bytes
     assert 0 <= kvs_bytes(whole.kvs) - size_bytes < whole.count
+
+
+def test_the_charge_counts_keys_and_not_packed_blocks() -> None:
+    store, size = ended(1280).store, Range(b"done/", b"done0", size=True)
+    assert store.packed_count > 1100
+    assert isinstance(store.read(Txn((), (size, size)), Budget(scan_keys=1280)), ErrorReply)
+    assert isinstance(store.read(Txn((), (size, size)), Budget(scan_keys=1281)), TxnReply)
