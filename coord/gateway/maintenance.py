@@ -11,6 +11,7 @@ from coord.gateway.caller import Caller
 from coord.gateway.faults import Code, fault
 from coord.gateway.messages import Message, etcdserverpb
 from coord.gateway.snapshot_pages import padding
+from coord.protocol.member_warnings import MEMORY_ALARM
 
 API_VERSION = "3.6.0"
 """The etcd version of this API; clients parse it as three numbers."""
@@ -40,6 +41,8 @@ class Maintenance:
         status = await caller.member.status(caller.client)
         voters = {member.node: member.voter for member in status.members}
         errors = [f"memberID:{node} alarm:NOSPACE " for node in status.short_of_space]
+        if status.machine.memory_alarm:
+            errors.append(f"memberID:{status.node} {MEMORY_ALARM}")
         if not status.leader:
             errors.append("etcdserver: no leader")
         return _Status(
@@ -55,7 +58,11 @@ class Maintenance:
         )
 
     async def alarm(self, request: Message, caller: Caller) -> Message:
-        """List members with a space alarm. Members raise and clear their alarms themselves."""
+        """List members with a space alarm. Members raise and clear their alarms themselves.
+
+        A memory alarm is left out: probes that fail on any alarm would cut off the clients that
+        can end it.
+        """
         status = await caller.member.status(caller.client)
         if request.action == _ACTIVATE:
             raise fault(Code.UNIMPLEMENTED, "a member raises its alarm by itself")

@@ -14,6 +14,7 @@ from coord.gateway.json_messages import compact
 from coord.gateway.maintenance import API_VERSION
 from coord.monitoring.health import checked, healthy, included
 from coord.monitoring.server import Query, Response
+from coord.protocol.member_warnings import MEMORY_ALARM
 from coord.protocol.requests import StatusReply
 
 _NO_SPACE = "NOSPACE"  # etcd's name of the alarm
@@ -50,7 +51,9 @@ async def health(caller: Caller, query: str = "") -> Page:
     if not is_local and not await _has_leader(caller, status):
         return _page(healthy("RAFT NO LEADER"))
     why = await _read(caller, is_serializable=is_local)
-    return _page(healthy(f"RANGE ERROR:{why}" if why else ""))
+    has_alarm = isinstance(status, StatusReply) and status.machine.memory_alarm
+    warning = f"the cluster {MEMORY_ALARM}" if has_alarm else ""
+    return _page(healthy(f"RANGE ERROR:{why}" if why else "", lambda: warning))
 
 
 async def ready(caller: Caller, query: str = "") -> Page:
