@@ -143,6 +143,7 @@ class ClientCore:
                 is_own = self.routes.cluster in (0, frame.cluster)
                 if is_own:
                     self.greeting = frame
+                    self.leases.on_incarnation(frame.incarnation)
                 if is_own and self.log_ins.is_due(address, frame):
                     self.routes.lock(address)
                     self.log_ins.wanted(address, now_ms)

@@ -74,6 +74,7 @@ class LeaseKeeper:
         self._submit = submit
         self._kept: dict[int, KeptLease] = {}
         self._now_ms = 0.0
+        self._incarnation = 0
         self.wake_ms = NEVER_MS
         """When something is due next."""
 
@@ -118,6 +119,18 @@ class LeaseKeeper:
     def keeps(self, kept: KeptLease) -> bool:
         """Whether a lease is still renewed."""
         return self._kept.get(kept.lease) is kept
+
+    def on_incarnation(self, incarnation: int) -> None:
+        """Give up all leases if a greeting shows that the cluster was restored.
+
+        A restored lease has the keys of the backup. Renewing it would keep locks and claims for
+        ever that this program has released since, and would hide the loss of newer ones.
+        """
+        if incarnation and self._incarnation not in (0, incarnation):
+            for kept in self.all():
+                kept.is_over = True
+            self.wake_ms = self._now_ms
+        self._incarnation = incarnation or self._incarnation
 
     def tick(self, now_ms: float) -> None:
         """Renew the leases that are due, and report expired ones as lost."""

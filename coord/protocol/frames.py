@@ -143,6 +143,8 @@ class HelloReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     """Whether requests on this connection are refused until it logs in."""
     user: str = ""
     """The user of this connection, by log-in or certificate."""
+    incarnation: int = 0
+    """Differs after each restore, unlike `cluster`; 0: unknown."""
 
 
 class WriteReply(msgspec.Struct, frozen=True, array_like=True, tag=2):

@@ -249,6 +249,7 @@ class Intake:
             members=self._directory.for_clients(),
             wants_log_in=self._guard.wants_log_in(route),
             user=self._guard.identity(route).name,
+            incarnation=self._settings.cluster,
         )
         return node_frames.encode(reply)
 

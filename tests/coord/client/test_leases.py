@@ -3,9 +3,9 @@
 import attrs
 
 from coord.errors import ErrorCode
-from coord.protocol.frames import WriteFrame
+from coord.protocol.frames import HelloReply, WriteFrame
 from coord.protocol.requests import ErrorReply, LeaseKeepAlive, LeaseKeepAliveReply, Put, Reply
-from coord.simulation.cluster.harness.client_script import Bench
+from coord.simulation.cluster.harness.client_script import CLUSTER, Bench
 
 A, B = "tcp://a:1", "tcp://b:1"
 TTL_MS = 3_000
@@ -171,3 +171,14 @@ def test_answers_that_take_half_of_the_time_to_live_keep_a_lease() -> None:
         for _, frame in sent.pop(0):
             answer(bench, frame)
     assert loss.at_ms == 0.0
+
+
+def test_a_restore_ends_the_leases_but_an_upgrade_does_not() -> None:
+    bench, (loss,) = keeping(7)
+    for incarnation in (0, 5, 0, 5, 6):
+        assert not loss.at_ms
+        bench.receive(A, HelloReply(1, CLUSTER, 1, 1, 1, 1, (), incarnation=incarnation))
+        bench.pass_ms(100)
+    assert loss.at_ms
+    bench.pass_ms(TTL_MS)
+    assert not renewals(bench)
