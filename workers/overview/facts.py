@@ -10,7 +10,7 @@ from attrs import field, frozen
 from coord.client import ops
 from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
-from coord.diagnostics.members import Member
+from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.order import line_key, order_limit
@@ -106,12 +106,11 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
         compare_all: compare the data of the members however many keys there are.
     """
     now_unix_ms = store.site.timer.now_unix_ms()
-    members = await read_members(store)
-    cluster = await find_cluster_facts(
-        store.client, members, store.site.timer, compare_all=compare_all
-    )
+    members, cluster = await _examine_members(store, compare_all)
     try:
         read_ms = await _timed_reads(store)
+        if not statuses_of(members):  # a first log-in can take longer than they get to answer
+            members, cluster = await _examine_members(store, compare_all)
         overview = await read_overview(store)
         queues = tuple([await _queue(store, overview, view) for view in overview.queues])
         limits = tuple(await LimitStore(store.client, store.places, store.site.timer).list())
@@ -134,6 +133,13 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
     except CoordError as error:
         trouble = str(error) or type(error).__name__
         return Facts(now_unix_ms, members, trouble=trouble, cluster=cluster)
+
+
+async def _examine_members(
+    store: JobStore, compare_all: bool
+) -> tuple[tuple[Member, ...], ClusterFacts]:
+    members, timer = await read_members(store), store.site.timer
+    return members, await find_cluster_facts(store.client, members, timer, compare_all=compare_all)
 
 
 async def quick_facts(store: JobStore, overview: Overview) -> Facts:

@@ -14,6 +14,7 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.overview.facts import find_facts
 from coord.workers.overview.reader import read_overview
 from coord.workers.overview.text import as_json, head, parts, span_text
 from coord.workers.overview.values import Overview, Rates, rates
@@ -150,3 +151,15 @@ async def test_programs_get_every_part() -> None:
 
 def _later(overview: Overview, by_ms: int) -> Overview:
     return evolve(overview, unix_ms=overview.unix_ms + by_ms)
+
+
+@in_loop
+async def test_a_slow_log_in_is_not_taken_for_silent_members() -> None:
+    answers = [Unavailable("timed out"), status(1)]
+
+    class Slow(LocalClient):
+        async def statuses(self, *, timeout_ms: float | None = None) -> dict[str, object]:
+            return {"c1": answers.pop(0) if answers else status(1)}
+
+    facts = await find_facts(JobStore(Slow(LocalCluster()), timer=HandTimer()))
+    assert [member.status for member in facts.members] == [status(1)]
