@@ -111,6 +111,8 @@ class NodeConfig:
     """Admit new members without certificate or approval, although log-ins are required."""
     feature_level: int = 0
     """Keep the cluster at the formats of this level, as for a downgrade; 0: the newest."""
+    unsafe_no_limits: bool = False
+    """Refuse neither growth nor costly requests, even if the member runs out of memory."""
 
     def __attrs_post_init__(self) -> None:
         """Adapt the scheme of addresses to the TLS options, and check all settings."""

@@ -82,6 +82,12 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     "certificate, or `coord member add`.",
 )
 @click.option(
+    "--unsafe-no-limits",
+    is_flag=True,
+    help="Refuse neither growth nor costly requests, even if memory runs out. Set it on all "
+    "members.",
+)
+@click.option(
     "--cluster-token",
     default="coord",
     show_default=True,

@@ -35,7 +35,8 @@ class MemoryPlan:
     exhausted_bytes: int = maxsize
     """From so much data and history on, the reserve is used up."""
     history_bytes: int = limits.HISTORY_BYTES
-    budget: Budget = attrs.Factory(Budget)
+    budget: Budget | None = attrs.Factory(Budget)
+    """None: requests may cost what they did in version 0.3.0."""
 
     @classmethod
     def of(cls, limit_bytes: int) -> "MemoryPlan":

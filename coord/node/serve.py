@@ -111,6 +111,7 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         snapshot_replay_ms=config.snapshot_replay_ms,
         packing=PackingSettings(config.unpacked_keys),
         feature_level=config.feature_level,
+        memory=MemoryPlan(budget=None) if config.unsafe_no_limits else MemoryPlan(),
     )
 
 
@@ -257,7 +258,7 @@ class _Process:
         """Read the data, and connect the node to its machine."""
         config, transport, report = self._config, self._transport, self._report
         peers, clients, wake = transport.peers, transport.listener, transport.poller.wake
-        limit_bytes = memory_limit_bytes(config.memory_bytes)
+        limit_bytes = 0 if config.unsafe_no_limits else memory_limit_bytes(config.memory_bytes)
         # A start reads whole segments.
         log = LogSettings(segment_bytes=MemoryPlan.of(limit_bytes).share(15, limits.SEGMENT_BYTES))
         with _uncollected():

@@ -44,6 +44,7 @@ from coord.protocol.requests import (
     TransferReply,
 )
 from coord.raft.messages import Read, Transfer
+from coord.store.budget import Account
 from coord.store.checks import check_read
 from coord.store.sizes import answer_bytes
 
@@ -91,7 +92,7 @@ class ReadServer:
         self.fetches = Fetches(settings.client_cluster, settings.token)
         self._hasher = Hasher()
         self._budget = settings.memory.budget
-        self._frame_bytes_max = min(settings.reply_bytes_max, self._budget.reply_bytes)
+        self._frame_bytes_max = min(settings.reply_bytes_max, Account(self._budget).reply_bytes)
         self._long_reads = LongReads(self._budget, lambda: applying.pause())
         self._slow_ms = 0.0  # time spent on slow reads in this loop iteration
 

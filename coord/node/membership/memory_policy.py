@@ -57,7 +57,8 @@ class MemoryPolicy:
         # While a member has not been heard, the log tells what an earlier leader has found.
         if not (self._applier.has_budgets if is_known is None else is_known):
             return None
-        if self.alarm is MemoryAlarm.EXHAUSTED:  # expired keys enter the history
+        # Expired keys enter the history.
+        if self.plan.budget and self.alarm is MemoryAlarm.EXHAUSTED:
             return replace(self.plan.budget, expiry_keys=self.plan.budget.expiry_keys // 16 + 1)
         return self.plan.budget
 

@@ -1,13 +1,16 @@
 """A cluster refuses growth before its memory runs out, and a backlog can still drain."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from coord import ops
+from coord.config import NodeConfig
 from coord.errors import ErrorCode
 from coord.node.memory_plan import MemoryAlarm, MemoryPlan
 from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce
+from coord.node.serve import settings_from
 from coord.node.state.maintenance import internal_frame
 from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.frames import Budget, ReadFrame, ReadReply, WriteFrame, WriteReply
@@ -42,8 +45,8 @@ HOLDS = (ops.exists("held/1"),)
 class Cluster(Leader):
     """Has a session, a long lease, and a claimed job."""
 
-    def __init__(self, **settings: Any) -> None:
-        super().__init__(memory=PLAN, **settings)
+    def __init__(self, memory: MemoryPlan = PLAN, **settings: Any) -> None:
+        super().__init__(memory=memory, **settings)
         self.memory, self._number = self.node.parts.memory, -1
         for op in (OpenWriter(), LeaseGrant(60_000, SESSION), LeaseGrant(10**9, KEPT)):
             assert self.writes(op)
@@ -190,3 +193,17 @@ def test_a_follower_takes_no_more_entries_while_too_many_wait_to_be_applied() ->
         )
         last_indexes.append(follower.node.core.last_index)
     assert (last_indexes[0], last_indexes[-1]) == (9, 10)
+
+
+@pytest.mark.parametrize("is_unlimited", [False, True])
+def test_limits_can_be_switched_off(tmp_path: Path, is_unlimited: bool) -> None:
+    config = NodeConfig(
+        name="n1",
+        data_dir=tmp_path,
+        listen_peer="tcp://127.0.0.1:7411",
+        listen_client="tcp://127.0.0.1:7412",
+        initial_cluster={"n1": "tcp://127.0.0.1:7411"},
+        unsafe_no_limits=is_unlimited,
+    )
+    cluster = Cluster(settings_from(config).within(0).memory)
+    assert cluster.node.parts.applying.has_budgets is not is_unlimited
