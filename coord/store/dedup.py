@@ -12,7 +12,7 @@ Large answers of all writers share a limit. Beyond it, those of the writers that
 for longest are evicted, and a repetition of their numbers ends as "maybe done".
 """
 
-from bisect import bisect_right
+from bisect import bisect_right, insort
 from heapq import heapify, heappop, heappush, heapreplace
 
 import msgspec
@@ -98,10 +98,13 @@ class Writer:
 
     def record(self, first: int, replies: tuple[Reply, ...]) -> None:
         """Store the answers to new numbers."""
-        at = bisect_right(self.runs, first, key=lambda run: run[0])
-        self.runs.insert(at, (first, replies))
         self.kept += len(replies)
-        self.expected = max(self.expected, first + len(replies))
+        if first >= self.expected:
+            self.runs.append((first, replies))
+            self.expected = first + len(replies)
+        else:
+            insort(self.runs, (first, replies), key=lambda run: run[0])
+            self.expected = max(self.expected, first + len(replies))
 
     def evict(self, number: int) -> None:
         """Replace a stored answer by the note that it is lost."""

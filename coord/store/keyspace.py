@@ -146,7 +146,8 @@ class Keyspace:
 
     def first(self, low: bytes, high: bytes | None, limit: int) -> list[KeyValue]:
         """Return the first `limit` current keys of [low, high)."""
-        found = list(map(self.latest.__getitem__, self.live.slice(low, high, limit)))
+        keys = self.live.slice(low, high, limit)
+        found = list(map(self.latest.__getitem__, keys)) if keys else []
         if not self.packed.count or not limit:
             return found
         if len(found) == limit:

@@ -157,7 +157,10 @@ class OrderedKeys(Generic[K]):
         place = bisect_left(self._greatest, low)
         if place == len(chunks):
             return []
-        start = bisect_left(chunks[place], low)
+        chunk = chunks[place]
+        start = bisect_left(chunk, low)
+        if limit is not None and (stop := start + limit) <= len(chunk):  # copy no more than that
+            return chunk[start : stop if high is None else bisect_left(chunk, high, start, stop)]
         found: list[K] = []
         while place < len(chunks):
             chunk = chunks[place]

@@ -5,7 +5,7 @@ operations then run in order and see each other's writes. If one fails, the whol
 effect.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -50,9 +50,7 @@ def run_txn(space: Keyspace, op: Txn, handlers: Handlers | None = None) -> TxnRe
     """
     path: list[bool] = []
     _choose(space, op, path, 1)
-    run = _Run(space, path, handlers or _HANDLERS)
-    succeeded, replies = run.branch(op)
-    return TxnReply(space.shown_revision, succeeded, replies)
+    return _run(space, op, iter(path), handlers or _HANDLERS)
 
 
 def _choose(space: Keyspace, op: Txn, path: list[bool], depth: int) -> None:
@@ -70,29 +68,17 @@ def _choose(space: Keyspace, op: Txn, path: list[bool], depth: int) -> None:
             _choose(space, each, path, depth + 1)
 
 
-class _Run:
-    """Runs the selected branches."""
-
-    def __init__(self, space: Keyspace, path: list[bool], handlers: Handlers) -> None:
-        self._space = space
-        self._path = iter(path)
-        self._handlers = handlers
-
-    def branch(self, op: Txn) -> tuple[bool, tuple[TxnOpReply, ...]]:
-        """Run the selected branch of a transaction; return which one it was, and the replies."""
-        succeeded = next(self._path)
-        space, handlers = self._space, self._handlers
-        replies: list[TxnOpReply] = []
-        each: Any
-        for each in op.success if succeeded else op.failure:
-            kind = type(each)
-            if kind is Txn:
-                nested, inner = self.branch(each)
-                replies.append(TxnReply(space.shown_revision, nested, inner))
-                continue
-            replies.append(handlers[kind](space, each))
-        space.meter.spend(_OPERATION_WORK * (len(op.compare) + len(replies)))
-        return succeeded, tuple(replies)
+def _run(space: Keyspace, op: Txn, path: Iterator[bool], handlers: Handlers) -> TxnReply:
+    """Run the branches that `path` selects."""
+    succeeded = next(path)
+    replies: list[TxnOpReply] = []
+    for each in op.success if succeeded else op.failure:
+        if type(each) is Txn:
+            replies.append(_run(space, each, path, handlers))
+        else:
+            replies.append(handlers[type(each)](space, each))
+    space.meter.spend(_OPERATION_WORK * (len(op.compare) + len(replies)))
+    return TxnReply(space.shown_revision, succeeded, tuple(replies))
 
 
 def _read(space: Keyspace, op: Range) -> RangeReply:
