@@ -32,8 +32,9 @@ from coord.protocol.requests import (
     Txn,
     WriteOp,
 )
-from coord.raft.messages import Append, Entry, EntryKind, Heartbeat
+from coord.raft.messages import Append, Entry, EntryKind, Heartbeat, SnapshotMeta
 from coord.store.keyspace import Keyspace
+from coord.wal.interfaces import SnapshotSaved
 from tests.coord.node.one_of_three import ROUTE, Follower, Leader, OneOfThree
 
 TTL_MS = 3000
@@ -159,6 +160,21 @@ def test_other_writes_wait_in_order_and_an_excess_does_not_block_renewals(
     kv = leader.node.store.current(b"k")
     assert kv is not None
     assert (kv.value, kv.version) == (b"4", 2)
+
+
+def test_the_end_of_a_snapshot_is_handled_after_the_scan_and_delays_no_renewal() -> None:
+    leader = _leader()
+    leader.silent = {3}
+
+    def meanwhile() -> None:
+        meta = SnapshotMeta(1, 1, leader.node.core.membership)
+        leader.storage._answers.append(SnapshotSaved(meta, 0))
+        assert _compute(leader, 200, _write(3, RENEW)) == [WriteReply(5, 3, 1, RENEWED)]
+        assert "snapshot not saved" not in leader.reports
+
+    _scan(leader, _write(2, SCAN), meanwhile)
+    leader.settle()
+    assert "snapshot not saved" in leader.reports
 
 
 def test_a_busy_follower_forwards_a_renewal_and_answers_it_once_committed() -> None:
