@@ -37,6 +37,7 @@ from coord.store.history import (
 )
 from coord.store.lease_keys import drained, in_order
 from coord.store.leases import Leases
+from coord.store.meter import no_pause as no_pause  # released here
 from coord.store.order import OrderedKeys
 from coord.store.packed.table import PackedKeys, merged
 from coord.store.removals import Removals

@@ -32,16 +32,25 @@ def kvs_bytes(kvs: Sequence[KeyValue]) -> int:
 
 def memory_bytes(reply: Reply) -> int:
     """Return the memory of the keys and values in the answer to a write, with nested ones."""
-    kvs: Sequence[KeyValue] = ()
     if type(reply) is TxnReply:
         return sum(map(memory_bytes, reply.replies))
-    if type(reply) is RangeReply or type(reply) is ClaimReply:
-        kvs = reply.kvs
-    elif type(reply) is DeleteReply:
-        kvs = reply.prev_kvs
-    elif type(reply) is PutReply and reply.prev_kv is not None:
-        kvs = (reply.prev_kv,)
+    kvs = _kvs_of(reply)
     return kvs_bytes(kvs) + OBJECT_BYTES * len(kvs) if kvs else 0
+
+
+def reply_bytes(reply: Reply) -> int:
+    """Return the size of the keys and values in a reply, without nested ones."""
+    return kvs_bytes(_kvs_of(reply))
+
+
+def _kvs_of(reply: Reply) -> Sequence[KeyValue]:
+    if type(reply) is RangeReply or type(reply) is ClaimReply:
+        return reply.kvs
+    if type(reply) is DeleteReply:
+        return reply.prev_kvs
+    if type(reply) is PutReply and reply.prev_kv is not None:
+        return (reply.prev_kv,)
+    return ()
 
 
 def answer_bytes(reply: Reply) -> int:

@@ -26,6 +26,7 @@ from coord.protocol.requests import (
 )
 from coord.store.claims import claim, give_back
 from coord.store.compares import holds
+from coord.store.compares import wrong_value_type as wrong_value_type  # released here
 from coord.store.edits import delete, put
 from coord.store.keyspace import Keyspace
 from coord.store.ranges import read_range
