@@ -33,10 +33,10 @@ ONLY_PARSED = {
 }
 """Patterns of `PAGE: LINE`, and why such lines do not run here."""
 LINES = {
-    path.relative_to(ROOT).as_posix(): lines
+    path.relative_to(ROOT).as_posix(): on_page
     for pattern in ("*.md", "benchmarks/*.md", "deploy/**/*.md", "docs/**/*.md", "examples/*.md")
     for path in sorted(ROOT.glob(pattern))
-    if path not in TUTORIALS and (lines := command_lines(path.read_text()))
+    if path not in TUTORIALS and (on_page := command_lines(path.read_text()))
 }
 
 

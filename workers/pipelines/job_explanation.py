@@ -212,12 +212,13 @@ async def _queue(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason
 async def _gate(store: PipelineStore, queue: str, name: str) -> Reason:
     gates = GateStore(store.site.client, store.site.places, store.site.timer)
     words = f"queue {queue} is closed by gate {name}"
+    reason = Reason("gate", f"{words}, which this user may not read", name=name)
     try:
         with if_permitted():
             verdict = (await gates.explain(name)).verdict
-            return Reason(
+            reason = Reason(
                 "gate", words, verdict.value, verdict.target, name, tuple(verdict.lines())
             )
     except UnknownGate:
         return Reason("gate", f"{words}, which is gone: remove the key by hand", name=name)
-    return Reason("gate", f"{words}, which this user may not read", name=name)
+    return reason
