@@ -163,8 +163,13 @@ groups:
           summary: "A job of {{ $labels.queue }} has waited for {{ $value }} s for a worker"
           console: "/queues/{{ $labels.queue }}"
 
+      # An empty queue may have no series, so its first sample can already count dead jobs.
       - alert: CoordJobsDie
-        expr: delta(coord_jobs{state="dead"}[15m]) > 0
+        expr: >-
+          max by (cluster, queue) (delta(coord_jobs{state="dead"}[15m])) > 0
+          or (max by (cluster, queue) (coord_jobs{state="dead"}) > 0
+          unless on (cluster, queue) coord_jobs{state="dead"} offset 15m > 0)
+          and on (cluster) coord_workers offset 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.queue }} were given up in 15 minutes"
@@ -208,3 +213,33 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has not advanced for a day"
           console: "/pipelines"
+
+      - alert: CoordOutboxRelayDown
+        expr: >-
+          time() - max by (cluster, outbox) (coord_outbox_report_timestamp_seconds) > 180
+          or max by (cluster, outbox) (coord_outbox_relay_failing) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The relay of {{ $labels.outbox }} fails or does not run: its jobs are not enqueued"
+
+      - alert: CoordOutboxStuck
+        expr: max by (cluster, outbox) (coord_outbox_oldest_row_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A row of {{ $labels.outbox }} has waited for {{ $value }} s: run coord outbox status"
+
+      # Each job that ends makes room for a moment.
+      - alert: CoordQuotaFull
+        expr: max by (cluster, quota) (max_over_time(coord_quota_full[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The quota {{ $labels.quota }} is full: new jobs are refused, or their producers wait"
+
+      - alert: CoordQuotaNearlyFull
+        expr: max by (cluster, quota) (coord_quota_used / coord_quota_max) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The quota {{ $labels.quota }} is {{ $value | humanizePercentage }} used"

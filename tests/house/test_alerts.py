@@ -32,6 +32,12 @@ STEWARD = {
     "coord_pipelines_failed": 0,
     "coord_pipelines_stalled": 0,
     "coord_queue_oldest_ready_seconds": 500,
+    "coord_outbox_report_timestamp_seconds": "0+60x20",
+    "coord_outbox_relay_failing": 0,
+    "coord_outbox_oldest_row_seconds": 70,
+    "coord_quota_used": 70,
+    "coord_quota_max": 100,
+    "coord_quota_full": 0,
 }
 BACKUP = {
     "coord_backup_timestamp_seconds": 0,
@@ -45,6 +51,7 @@ CRITICAL = {
     "MemoryFull",
     "CertificateExpiresNow",
     "DeadlineMissed",
+    "OutboxRelayDown",
 }
 
 
@@ -83,6 +90,19 @@ OUTAGES = {
     "run was late": (steward(coord_schedule_deadlines_missed_total="3x15 4x5"), "DeadlineMissed"),
     "pipeline failed": (steward(coord_pipelines_failed=1), "PipelineFailed"),
     "pipeline stalled": (steward(coord_pipelines_stalled=1), "PipelineStalled"),
+    "more jobs die": ({"dead": "3x15 4x4"}, "JobsDie"),
+    "the first job of a queue dies": ({"dead": "_x15 1x5"}, "JobsDie"),
+    "jobs died long ago": ({"dead": "3x20"}, ""),
+    "jobs died before the first scrape": (
+        steward(coord_workers="_x15 1x5") | {"dead": "_x15 3x5"},
+        "",
+    ),
+    "relay gone": (steward(coord_outbox_report_timestamp_seconds=600), "OutboxRelayDown"),
+    "relay fails": (steward(coord_outbox_relay_failing=1), "OutboxRelayDown"),
+    "database restarts": (steward(coord_outbox_relay_failing="0x18 1 1"), ""),
+    "row stuck": (steward(coord_outbox_oldest_row_seconds="0+60x20"), "OutboxStuck"),
+    "quota nearly full": (steward(coord_quota_used=85), "QuotaNearlyFull"),
+    "full quota that flaps": (steward(coord_quota_full="0x18 1 0"), "QuotaFull"),
 }
 # Only the chart's rules know what should exist.
 ABSENCES = {
@@ -93,9 +113,10 @@ ABSENCES = {
 }
 
 
-def series(label, name, member=MEMBER, steward=STEWARD, backup=BACKUP):
+def series(label, name, member=MEMBER, steward=STEWARD, backup=BACKUP, dead=0):
     targets = {f'job="coord",instance="{name}-{number}"': member for number in range(3)}
     targets |= {'job="coord-workers"': steward, f'cronjob="{name}-coord-backup"': backup}
+    targets['queue="mail",state="dead"'] = {"coord_jobs": dead}
     return [
         {
             "series": f'{metric}{{namespace="coord",{label}="{name}",{target}}}',
@@ -112,54 +133,57 @@ def query_test(name, inputs, query, samples):
     return {"name": name, "interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
 
 
-def outage_tests(label, outages):
-    """The cluster shop has the outage, beside a healthy one."""
+def outage_test(label, outages):
+    """Each key names a cluster with that outage. They share a test, as each test is slow."""
     query = f'group by (alertname, severity, {label}) (ALERTS{{alertstate="firing"}})'
+    inputs, firing = [], {}
     for name, (changes, alerts) in outages.items():
-        firing = {}
+        inputs += series(label, name, **changes)
         for alert in alerts.split():
             severity = "critical" if alert in CRITICAL else "warning"
-            firing[f'{{alertname="Coord{alert}",severity="{severity}",{label}="shop"}}'] = 1
-        inputs = series(label, "shop", **changes) + series(label, "staging")
-        yield query_test(name, inputs, query, firing)
+            firing[f'{{alertname="Coord{alert}",severity="{severity}",{label}="{name}"}}'] = 1
+    return query_test("outages", inputs, query, firing)
 
 
-def promtool(folder, groups, tests):
+def promtool(folder, groups, tests, every="1m"):
     (folder / "rules").write_text(json.dumps({"groups": groups}))
-    (folder / "tests").write_text(json.dumps({"rule_files": ["rules"], "tests": list(tests)}))
+    suite = {"rule_files": ["rules"], "evaluation_interval": every, "tests": tests}
+    (folder / "tests").write_text(json.dumps(suite))
     command = ["promtool", "test", "rules", str(folder / "tests")]
     ran = subprocess.run(command, capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-def test_outages_of_one_of_two_clusters(tmp_path):
+def test_outages_of_several_clusters(tmp_path):
     rules = yaml.safe_load((ROOT / "deploy/prometheus/coord-alerts.yml").read_text())
-    promtool(tmp_path, rules["groups"], outage_tests("cluster", OUTAGES))
+    promtool(tmp_path, rules["groups"], [outage_test("cluster", OUTAGES)])
 
 
 @needs_helm
-def test_outages_of_one_of_two_releases(tmp_path):
+def test_outages_of_several_releases(tmp_path):
     values = {"monitoring": ON, "backup": {"schedule": "@daily", "claim": "a"}}
+    rules = json.dumps(only("PrometheusRule", rendered(values, "shop"))["spec"]["groups"])
+    outages = OUTAGES | ABSENCES
     groups = [
         group | {"name": release + group["name"]}
-        for release in ("shop", "staging")
-        for group in only("PrometheusRule", rendered(values, release))["spec"]["groups"]
+        for release in outages
+        for group in json.loads(rules.replace("shop", release))
     ]
-    promtool(tmp_path, groups, outage_tests("release", OUTAGES | ABSENCES))
+    promtool(tmp_path, groups, [outage_test("release", outages)], every="5m")
 
 
 @needs_helm
-def test_the_autoscaler_counts_parked_jobs_and_tells_none_from_unknown(tmp_path):
+def test_the_autoscaler_counts_jobs_that_can_run_and_tells_none_from_unknown(tmp_path):
     workers = {"all": {"app": "shop:app", "autoscaling": ON}}
     objects = rendered({"workers": workers, "monitoring": {"prometheusUrl": "http://p"}})
     query = only("ScaledObject", objects)["spec"]["triggers"][0]["metadata"]["query"]
-    labels = 'namespace="coord",release="coord",queue="default",state="parked"'
-    idle, parked = (
-        series("release", "coord"),
-        {"series": f"coord_jobs{{{labels}}}", "values": "7x20"},
-    )
+    labels = 'namespace="coord",release="coord",queue="default"'
+    idle = series("release", "coord")
+    ready = {"series": f'coord_jobs{{{labels},state="ready"}}', "values": "50x20"}
+    demand = {"series": f"coord_queue_demand{{{labels}}}", "values": "2x20"}
     tests = [
-        query_test("parked", [*idle, parked], query, {"{}": 1}),
+        query_test("behind a gate", [*idle, ready, demand], query, {"{}": 2}),
+        query_test("older steward", [*idle, ready], query, {"{}": 50}),
         query_test("idle", idle, query, {"{}": 0}),
         query_test("not scraped", [], query, {}),
     ]

@@ -15,7 +15,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.findings import LATE_MS
-from coord.workers.overview.reader import read_queues
+from coord.workers.overview.reader import count_startable, read_queues
 from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import SCHEDULES_MAX
@@ -36,6 +36,7 @@ class JobNumbers:
         runs: the health of schedules and pipelines.
         quotas: the quotas, with their usage.
         relays: the last report on each outbox.
+        demand: for each queue, the jobs that run or could start now.
     """
 
     queues: tuple[QueueView, ...]
@@ -46,6 +47,7 @@ class JobNumbers:
     runs: RunHealth = field(factory=RunHealth)
     relays: tuple[RelayReport, ...] = ()
     quotas: tuple[QuotaView, ...] = ()
+    demand: Mapping[str, int] = field(factory=dict)
 
 
 async def count_jobs(store: JobStore) -> JobNumbers:
@@ -68,6 +70,7 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         runs,
         await read_reports(store),
         tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
+        {one.name: one.counts[State.HELD] + await count_startable(store, one) for one in queues},
     )
 
 

@@ -12,8 +12,11 @@ from attrs import evolve
 from coord.diagnostics.members import AsksMembers, Member, read_member_list
 from coord.recipes.election import Election
 from coord.recipes.progress import Progress
+from coord.workers.gates.released import read_access
 from coord.workers.jobs.error_groups import error_groups
+from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.unrun import find_unrunnable
 from coord.workers.overview.values import (
@@ -117,3 +120,15 @@ async def _schedules(store: JobStore) -> tuple[tuple[Listed, ...], int]:
     if not 0 < counted.count <= SCHEDULES_MAX:
         return (), counted.count
     return await schedules.list(), counted.count
+
+
+async def count_startable(jobs: JobStore, view: QueueView) -> int:
+    """Return how many waiting jobs of a queue a further worker could start now."""
+    if view.shut:
+        if not (await read_access(jobs.client, jobs.places, view.name)).enqueued_before:
+            return 0
+        released = jobs.places.queue(view.name).left(RELEASED.kind)
+        return (await jobs.client.get(released, prefix=True, count_only=True)).count
+    # The jobs of a queue without a worker stay parked while others need their limits.
+    counts = view.counts
+    return counts[State.READY] or int(counts[State.PARKED] > 0 and not counts[State.HELD])

@@ -53,3 +53,6 @@ async def test_jobs_are_counted_and_the_oldest_is_found_whatever_its_priority() 
     assert list(mail.shut) == ["pause"]
     assert numbers.limits == {"api": (0, False)}
     assert (numbers.workers, numbers.schedules_late) == (0, 0)
+    assert numbers.demand == {"mail": 0}
+    await store.resume("mail")
+    assert (await count_jobs(store)).demand == {"mail": 301}

@@ -9,15 +9,12 @@ from starlette.routing import Route
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
-from coord.workers.gates.released import read_access
-from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern, queues_with_jobs
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Limit, check_rule_name
 from coord.workers.limits.store import LimitView
-from coord.workers.overview.reader import read_queues
+from coord.workers.overview.reader import count_startable, read_queues
 from coord.workers.worker_registry import WorkerEntry, living_workers
 
 
@@ -116,20 +113,9 @@ async def demand(request: Request) -> dict[str, Any]:
     given = [check_queue_or_pattern(each) for each in request.query_params.getlist("queue")]
     names = await queues_with_jobs(jobs.client, jobs.places, given or ["*"])
     views = [await jobs.view(name) for name in names]
-    ready = sum([await _could_start(jobs, view) for view in views])
+    ready = sum([await count_startable(jobs, view) for view in views])
     running = sum(view.counts[State.HELD] for view in views)
     return {"jobs": ready + running, "ready": ready, "running": running}
-
-
-async def _could_start(jobs: JobStore, view: QueueView) -> int:
-    if view.shut:
-        if not (await read_access(jobs.client, jobs.places, view.name)).enqueued_before:
-            return 0
-        released = jobs.places.queue(view.name).left(RELEASED.kind)
-        return (await jobs.client.get(released, prefix=True, count_only=True)).count
-    # The jobs of a queue without a worker stay parked while others need their limits.
-    counts = view.counts
-    return counts[State.READY] or int(counts[State.PARKED] > 0 and not counts[State.HELD])
 
 
 ROUTES: list[Route] = [

@@ -2,6 +2,8 @@
 {{- $worker := mergeOverwrite (deepCopy $.Values.workerDefaults) $given }}
 {{- $own := list $ (printf "worker-%s" $name) }}
 {{- $scaling := $worker.autoscaling }}
+{{- /* The worker takes "a,b" for two queues, so the autoscaler must too. */}}
+{{- $queues := regexSplit " *, *" (join "," $worker.queues) -1 | compact }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -27,7 +29,7 @@ spec:
           command: [coord, worker, start]
           args:
             - {{ required (printf "workers.%s.app is missing" $name) $worker.app | printf "--app=%s" | quote }}
-            - {{ join "," $worker.queues | printf "--queues=%s" | quote }}
+            - {{ join "," $queues | printf "--queues=%s" | quote }}
             - --slots={{ $worker.slots }}
             - --grace={{ $worker.graceSeconds }}
             - --listen-http=http://*:7414
@@ -92,9 +94,9 @@ spec:
       metadata:
         serverAddress: {{ $.Values.monitoring.prometheusUrl | quote }}
         {{- $release := printf "namespace=%q,release=%q" $.Release.Namespace $.Release.Name }}
-        {{- $jobs := printf "coord_jobs{%s,queue=~%q" $release (join "|" $worker.queues | replace "." "[.]" | replace "*" ".*") }}
-        # Parked jobs count as one: they may be waiting for the first worker of their queue.
-        query: {{ printf "sum(max by (queue, state) (%s,state=~\"ready|held\"}) or clamp_max(max by (queue, state) (%s,state=\"parked\"}), 1)) or 0 * max(coord_workers{%s})" $jobs $jobs $release | quote }}
+        {{- $served := printf "%s,queue=~%q" $release (join "|" $queues | replace "." "[.]" | replace "*" ".*") }}
+        # A steward of 0.3.0 exports only coord_jobs.
+        query: {{ printf "sum(max by (queue) (coord_queue_demand{%s})) or sum(max by (queue, state) (coord_jobs{%s,state=~\"ready|held\"})) or 0 * max(coord_workers{%s})" $served $served $release | quote }}
         # No answer means that the steward is not scraped, not that there are no jobs.
         ignoreNullValues: "false"
         threshold: {{ quote $worker.slots }}
@@ -103,7 +105,7 @@ spec:
     {{- else }}
     - type: metrics-api
       metadata:
-        url: http://{{ include "coord.fullname" $ }}-console.{{ $.Release.Namespace }}.svc:7480/api/demand?queue={{ join "&queue=" $worker.queues }}
+        url: http://{{ include "coord.fullname" $ }}-console.{{ $.Release.Namespace }}.svc:7480/api/demand?queue={{ join "&queue=" $queues }}
         valueLocation: jobs
         targetValue: {{ quote $worker.slots }}
     {{- end }}

@@ -21,7 +21,7 @@ def test_a_full_quota_is_named_everywhere(coord_command: JobCommands) -> None:
     assert "quota queue.default: is full (1 of 1 jobs)" in coord_command("doctor").stdout
     numbers = asyncio.run(count_jobs(coord_command.store))
     found = [each.read(numbers) for each in OF_ALL_JOBS if "quota" in each.name]
-    assert found == [{("queue.default", "jobs"): 1}] * 2
+    assert found == [{("queue.default", "jobs"): 1}] * 2 + [{"queue.default": True}]
     assert [coord_command("quota", "remove", "queue.default").exit_code for _ in "ab"] == [0, 1]
 
 
