@@ -184,6 +184,10 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
         ({"backup": {"schedule": "@daily"}}, "a place for the files"),
         ({"restore": {"from": "a.snap"}}, "needs backup.claim or restore.download"),
         ({"console": {"ingress": {"host": "jobs.test"}}}, "every visitor"),
+        ({"networkPolicy": {"clients": [{"podSelector": {"matchLabel": {}}}]}}, "matchLabel"),
+        ({"members": {"resources": {"limit": {"memory": "4Gi"}}}}, "limit"),
+        ({"tls": {"certManager": True}}, "switches no TLS on"),
+        ({"workerDefaults": {"autoscaling": {"minReplicas": 11}}, **SCALED}, "above maxReplicas"),
     ],
 )
 def test_values_that_cannot_work_are_refused(values, cause):
@@ -249,6 +253,36 @@ def test_the_name_of_an_autoscaler_fits(length):
     workers = {"notifications": MAIL | {"autoscaling": ON}}
     scaled = only("ScaledObject", rendered({"workers": workers}, "r" * length))
     assert len(scaled["spec"]["advanced"]["horizontalPodAutoscalerConfig"]["name"]) <= 63
+
+
+@needs_helm
+def test_the_console_is_closed_to_those_who_are_no_clients():
+    shop = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
+    objects = rendered({"networkPolicy": {"clients": [shop]}})
+    policies = {o["metadata"]["name"]: o["spec"] for o in objects if o["kind"] == "NetworkPolicy"}
+    console, clients = policies["coord-console"], policies["coord"]["ingress"][-1]["from"]
+    assert console["podSelector"]["matchLabels"]["app.kubernetes.io/component"] == "console"
+    assert (console["ingress"], clients[1:]) == ([{"from": clients}], [shop])
+
+
+@needs_helm
+def test_an_application_with_its_own_name_user_and_codecs():
+    user = {"name": "COORD_USER", "value": "shop"}
+    values = {
+        "nameOverride": "jobQueue",
+        "users": USERS,
+        "workers": {"mail": MAIL | {"queues": ["a, b"], "autoscaling": ON, "extraEnv": [user]}},
+        "console": {"app": "shop:app", "image": {"repository": "shop", "tag": "1"}},
+        "restore": {"from": "a.snap", "download": FOREIGN},
+    }
+    objects = rendered(values | PROMETHEUS)
+    named = {each["name"]: each for each in containers(objects)}
+    assert all(each["metadata"]["name"].islower() for each in objects)
+    assert all(each["resources"]["requests"] for each in named.values())
+    assert [each for each in named["worker"]["env"] if each["name"] == "COORD_USER"] == [user]
+    assert named["console"]["image"] == "shop:1"
+    assert "--app=shop:app" in named["console"]["args"]
+    assert 'queue=~"a|b"' in str(only("ScaledObject", objects))
 
 
 def run_script(name, coord, **variables):

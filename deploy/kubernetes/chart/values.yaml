@@ -15,7 +15,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The prefix of the keys of jobs, for the steward, the console and the roles.
+# The prefix of the keys of jobs, for the steward, the console and the roles. It must be the
+# `space` of the workers' application. Roles that exist do not follow a change.
 space: coord/
 
 members:
@@ -56,7 +57,7 @@ workers: {}
 #    queues: [mail]
 #    autoscaling: {enabled: true, minReplicas: 0, maxReplicas: 20}
 
-# What each worker has unless it says otherwise.
+# What each worker has unless it says otherwise. A worker's list replaces the one here.
 workerDefaults:
   queues: [default]
   slots: 4
@@ -93,6 +94,8 @@ steward:
 
 console:
   enabled: true
+  app: ""  # such as shop.jobs:app, whose codecs then apply to new arguments
+  image: {}  # one that has this application
   hostNames: []  # those of a proxy of your own in front of it
   tlsSecret: ""  # with tls.crt and tls.key: the pod itself serves HTTPS
   ingress:
@@ -114,8 +117,8 @@ gateway:
 # Only members reach the peer port.
 networkPolicy:
   enabled: true
-  # Who reaches the other ports, beside the pods of this release, as in a policy's `from`.
-  # Include Prometheus. Default: everybody.
+  # Who reaches the other ports and the console, beside the pods of this release, as in a policy's
+  # `from`. Include Prometheus, KEDA and the ingress controller. Default: everybody.
   clients: []
 
 tls:

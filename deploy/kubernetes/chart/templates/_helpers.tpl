@@ -11,7 +11,7 @@
 {{- define "coord.fullname" -}}
 {{- $name := include "coord.name" . }}
 {{- $full := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) }}
-{{- default $full .Values.fullnameOverride | trunc 40 | trimSuffix "-" }}
+{{- default $full .Values.fullnameOverride | lower | trunc 40 | trimSuffix "-" }}
 {{- end }}
 
 {{/* The next three take (list $ COMPONENT). */}}
@@ -179,7 +179,8 @@ resources:
 {{- if eq (index . 1) "download" }}
 {{- $env = prepend $env (dict "name" "FILE" "value" (first .).Values.restore.from) }}
 {{- end }}
-{{- merge (dict "name" (index . 1) "volumeMounts" $mounts "securityContext" $context "env" $env) $given | toJson }}
+{{- $resources := default ((first .).Values.backup).resources $given.resources | default dict }}
+{{- merge (dict "name" (index . 1) "resources" $resources "volumeMounts" $mounts "securityContext" $context "env" $env) $given | toJson }}
 {{- end }}
 
 {{/* Takes the grace time after a failed probe; 0: that of the pod. Being alive does not depend on the quorum, or an outage would restart everything. */}}

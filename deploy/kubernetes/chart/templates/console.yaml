@@ -25,6 +25,9 @@ spec:
             - --listen=*:7480
             - --allow-remote
             - {{ printf "--space=%s" .Values.space | quote }}
+            {{- with .Values.console.app }}
+            - {{ printf "--app=%s" . | quote }}
+            {{- end }}
             {{- range concat (list $name $service (printf "%s.%s" $service (include "coord.clusterDomain" .)) $ingress.host) .Values.console.hostNames | compact }}
             - {{ printf "--name=%s" . | quote }}
             {{- end }}

@@ -21,6 +21,9 @@
 {{- if and .Values.tls.enabled (eq $peerTls "disabled") }}
   {{- fail "with tls.enabled, tls.peers must be required or optional" }}
 {{- end }}
+{{- if and .Values.tls.certManager (eq $peerTls "disabled") (not .Values.tls.peers) }}
+  {{- fail "tls.certManager alone switches no TLS on here: set tls.enabled or tls.peers" }}
+{{- end }}
 {{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
   {{- if and (ne .metadata.name $name) (deepEqual .spec.selector.matchLabels (include "coord.selector" (list $ "member") | fromYaml)) }}
     {{- fail (printf "the members are named %s; as %s they would be a new, empty cluster" .metadata.name $name) }}

@@ -1,6 +1,8 @@
 {{- $policy := default dict .Values.networkPolicy }}
 {{- if dig "enabled" true $policy }}
 {{- $own := list $ "member" }}
+{{- $release := omit (include "coord.selector" $own | fromYaml) "app.kubernetes.io/component" }}
+{{- $clients := prepend (default list $policy.clients) (dict "podSelector" (dict "matchLabels" $release)) }}
 {{- /* Policies add up, so this one would open what another has closed. */}}
 {{- if not (or $policy.clients (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "coord.fullname" .))) }}
 {{- range (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace "").items }}
@@ -25,12 +27,22 @@ spec:
             matchLabels:
               {{- include "coord.selector" $own | nindent 14 }}
     - ports: [{port: 7412}, {port: 7414}{{ if .Values.gateway.enabled }}, {port: 2379}{{ end }}]
-      {{- with $policy.clients }}
-      from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: {{ include "coord.name" $ }}
-              app.kubernetes.io/instance: {{ $.Release.Name }}
-        {{- toYaml . | nindent 8 }}
+      {{- if $policy.clients }}
+      from: {{ toJson $clients }}
       {{- end }}
+{{- if and $policy.clients .Values.console.enabled }}
+---
+# Otherwise every pod could reach the jobs through the console.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "coord.metadata" (list $ "console") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "coord.selector" (list $ "console") | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from: {{ toJson $clients }}
+{{- end }}
 {{- end }}

@@ -38,7 +38,12 @@ spec:
             - {{ quote . }}
             {{- end }}
           env:
-            {{- include "coord.clientEnv" (list $ "worker") | nindent 12 }}
+            {{- /* Server-side apply refuses a variable that is given twice. */}}
+            {{- $user := "worker" }}
+            {{- range $worker.extraEnv }}
+            {{- if eq .name "COORD_USER" }}{{ $user = "" }}{{ end }}
+            {{- end }}
+            {{- include "coord.clientEnv" (list $ $user) | nindent 12 }}
             {{- with $worker.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -69,6 +74,9 @@ spec:
       {{- include "coord.selector" $own | nindent 6 }}
 {{- end }}
 {{- if $scaling.enabled }}
+{{- if gt (int $scaling.minReplicas) (int $scaling.maxReplicas) }}
+{{- fail (printf "workers.%s.autoscaling: minReplicas is above maxReplicas" $name) }}
+{{- end }}
 {{- if and (eq (int $scaling.minReplicas) 0) (not $.Values.steward.enabled) }}
 {{- fail "minReplicas=0 needs steward.enabled: without any worker, nothing would move delayed jobs" }}
 {{- end }}
