@@ -316,6 +316,8 @@ class Run:
             return False
         if call.kind is Kind.TIMEOUT:
             return self.is_frozen
+        if call.kind is Kind.ENQUEUE:
+            return True  # the child would run on, while the wait for it is cancelled
         # Only a step that a release has added may stand between the function and its undos.
         return not (call.is_inserted and self.unreached_undos())
 

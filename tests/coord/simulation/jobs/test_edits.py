@@ -101,3 +101,10 @@ def test_the_key_of_a_crashed_step_does_not_pass_to_an_added_one(
 def test_a_loop_never_runs_in_the_first_round_of_another() -> None:
     added = Statement(9, "loop", items="ab", body=[Statement(8, "sleep", "x", 8)])
     assert play(Case("add", False, [LOOP], [added, LOOP], 1, {}, None)) == Verdict("suspended")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_cancelled_function_starts_no_child_that_a_release_has_added(is_async: bool) -> None:
+    old = [Statement(4, "undo", "Cars.book", 2), Statement(5, "wait", "x", 5)]
+    case = Case("add", is_async, old, [Statement(6, "child", "child", 6), *old], 1, {}, 3)
+    assert play(case) == Verdict("suspended")
