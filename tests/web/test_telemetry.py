@@ -285,7 +285,8 @@ def test_an_event_is_in_the_trace_of_its_request_and_has_no_argument(sent, is_as
 
 
 def lines(path):
-    return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
+    *complete, _still_being_written = (path.read_text() if path.exists() else "").split("\n")
+    return [json.loads(line) for line in complete]
 
 
 @pytest.mark.integration
