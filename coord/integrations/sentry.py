@@ -106,7 +106,7 @@ class Sentry(Hooks):
                 if is_news:
                     _capture_cause(scope, job, ended.cause)
                 status = "ok" if ended.state is State.DONE else "error"
-                self._check_in(ended.id, job, status, ended.took_ms / 1000 or None)
+                self._check_in(ended.id, job, status, ended.took.total_seconds() or None)
 
     @contextmanager
     def around_process(self) -> Iterator[None]:

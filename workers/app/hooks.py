@@ -14,6 +14,7 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
+from datetime import timedelta
 from typing import Any
 
 from attrs import frozen
@@ -54,7 +55,7 @@ class EndedJob:
         state: done, dead, cancelled or expired.
         attempt: the number of its last attempt.
         cause: why it did not succeed, as stored.
-        took_ms: the duration of its last attempt; 0 if that is unknown.
+        took: the duration of its last attempt; zero if that is unknown.
         reported_by: the names that hooks have added to `Context.reported_by` in that attempt, if it
             failed.
     """
@@ -64,7 +65,7 @@ class EndedJob:
     state: State
     attempt: int
     cause: str
-    took_ms: int
+    took: timedelta
     reported_by: frozenset[str]
 
 

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Awaitable
+from datetime import timedelta
 
 from coord.workers.app.hooks import EndedJob, Loss
 from coord.workers.child_protocol import Lost, OutcomeStored
@@ -29,8 +30,8 @@ def report_outcome(functions: object, stored: OutcomeStored) -> None:
     job = decode_job(stored.value)
     assert job is not None, "the worker has decoded it"
     ended = EndedJob(
-        JobId.parse(stored.id), job, stored.state, stored.attempt, stored.cause, stored.took_ms,
-        stored.reported_by,
+        JobId.parse(stored.id), job, stored.state, stored.attempt, stored.cause,
+        timedelta(milliseconds=stored.took_ms), stored.reported_by,
     )  # fmt: skip
     for each in reversed(getattr(functions, "hooks", ())):
         try:
