@@ -81,7 +81,9 @@ def are_swapped(before: bytes, now: bytes) -> bool:
 
 @functools.lru_cache(maxsize=1024)
 def _unordered_constants(code: CodeType) -> bytes:
-    return short_hash("".join(sorted(map(ascii, _constants(code)))).encode())
+    # From Python 3.14 on, small integers are part of their instruction.
+    small = [each.arg for each in dis.get_instructions(code) if each.opname == "LOAD_SMALL_INT"]
+    return short_hash("".join(sorted(set(map(ascii, (*_constants(code), *small))))).encode())
 
 
 def _constants(code: CodeType) -> list[object]:
