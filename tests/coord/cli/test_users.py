@@ -162,7 +162,7 @@ def test_a_ready_made_role_allows_what_its_space_needs(run):
     assert "(prefix shop/)" in run("role show hers").stdout
     assert "'shopqueue/'" in run("role add other --like viewer --space shop").stderr
     assert run("role add third --space shop/").exit_code == 2
-    assert run("role add third --like viewer --queue mail").exit_code == 2
+    assert run("role add third --like worker --queue mail").exit_code == 2
 
 
 def test_names_with_colons_are_told_from_a_name_and_a_password(run: Callable[..., Result]) -> None:
