@@ -55,7 +55,9 @@ class Snippets:
             if inspect.iscoroutine(started):
                 task = asyncio.create_task(started)
                 if _ENDLESS.search(source):
-                    await asyncio.wait_for(until or settle(500), 60)
+                    reached = asyncio.ensure_future(until or settle(500))
+                    await asyncio.wait((reached, task), timeout=60, return_when="FIRST_COMPLETED")
+                    assert reached.done() or task.done(), source
                     task.cancel()
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.wait_for(task, 30)

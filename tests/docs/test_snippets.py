@@ -135,7 +135,7 @@ def test_the_scheduled_pipeline_runs_overnight(page):
 async def test_the_custom_chore_counts_rooms(page, monkeypatch):
     client = LocalCluster().client()
     await client.put("rooms/1", "")
-    monkeypatch.setattr(coord.aio, "connect", lambda: contextlib.nullcontext(client))
+    monkeypatch.setattr(coord.aio, "connect", lambda **options: contextlib.nullcontext(client))
     main = asyncio.create_task(page.run().main())
     await settle(500)
     assert (await client.get("count")).kvs[0].value == b"1"
@@ -214,7 +214,9 @@ def client(endpoints, monkeypatch) -> Iterator[coord.Client]:
         return connect(endpoints, timeout=60, **options)
 
     monkeypatch.setattr(coord, "connect", connect_locally)
-    monkeypatch.setattr(coord.aio, "connect", lambda: connect_async(endpoints, timeout=60))
+    monkeypatch.setattr(
+        coord.aio, "connect", lambda **options: connect_async(endpoints, timeout=60)
+    )
     with coord.connect() as connected:
         yield connected
 
