@@ -37,7 +37,7 @@ _MARK = 99  # the port of a range on which the process that chose it listens
 # Between the choice of a range and the start of its nodes, or while they are stopped, its ports
 # look free to other test processes. The marks of the last ranges chosen keep those away.
 _marks: deque[socket.socket] = deque()
-_MARKS_MAX = 40
+_MARKS_MAX = 20
 
 
 @attrs.define
@@ -150,7 +150,7 @@ def free_base_port(nodes: int) -> int:
     """Return a random base port whose ports are all free.
 
     No other process that asks here gets the same one while this process lives, or until this
-    process has chosen 40 more.
+    process has chosen 20 more.
 
     Raises:
         OSError: there is none.
