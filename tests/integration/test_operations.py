@@ -354,7 +354,7 @@ def test_the_container_file_makes_a_member_that_counts_as_healthy(site: Site) ->
         **settings,
     )
     check = json.loads(placed(told["HEALTHCHECK"].removeprefix("CMD ")))
-    assert "is healthy" in machine.run(*check)
+    wait_for(lambda: subprocess.run(check, capture_output=True).returncode == 0, 60, machine.log)
 
 
 OLD_UNIT = (

@@ -57,9 +57,8 @@ def test_the_item_of_a_killed_taker_goes_to_the_next(
     in_line = "queues/killed/idle/"
     wait_for(lambda: client.get(in_line, prefix=True).count == 1, 60.0, lambda: in_line)
     doomed.kill()
-    assert read_line(following) == "2"
     told, errors = following.communicate(timeout=30)
-    assert (told, errors, following.returncode) == ("precious", "", 0)
+    assert (told, errors, following.returncode) == ("2\nprecious", "", 0)
     doomed.communicate(timeout=30)  # ends when the command has let go of stdout
 
 

@@ -265,7 +265,7 @@ def test_errors_are_counted_retried_and_recorded_by_commands(shop: Shop, endpoin
     worker = shop.worker("w", "--until-empty", "-Q", "default", "-Q", "other")
     assert "slots for default, other" in worker.communicate(timeout=60)[1]
     (group,) = json.loads(run("errors", "-w", "json"))
-    assert (group["dead"], group["text"][-12:]) == (3, "'/nowhere/#'")
+    assert (group["dead"], group["text"][-12:]) == (3, "directory: #")
     assert json.loads(run("top", "-w", "json"))["errors"] == [group]
     assert run("errors", "--retry", group["id"], "--yes") == "retried 3 jobs\n"
     (record,) = json.loads(run("activity", "retry", "-w", "json"))
