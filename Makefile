@@ -14,6 +14,12 @@ LONG += tests/platforms tests/web tests/docs
 TESTS = $(addprefix --ignore=,$(LONG) tests/house)
 PLANTED := tests/coord/simulation/cluster/test_planted_bugs.py tests/coord/simulation/cluster/test_planted_member_bugs.py
 PLANTED += tests/coord/simulation/recipes/test_planted_bugs.py
+# With these, CI would exceed its 25 minutes.
+HEAVY := $(patsubst %,tests/integration/test_%.py,bench blocked_loop doctor_members members operations sick_machines tls)
+HEAVY += $(patsubst %,tests/web/test_%.py,examples frameworks telemetry)
+HEAVY += $(patsubst %,tests/workers/worker/test_%.py,claims_of_workers outcomes)
+HEAVY += $(patsubst %,tests/coord/simulation/cluster/test_%.py,found planted_disk_bugs planted_resource_bugs)
+HEAVY += tests/examples/test_examples.py tests/workers/console/test_understanding.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 PATHS := $(wildcard coord tests examples benchmarks)
@@ -100,9 +106,13 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/perf
 
 ##@ More tests
 
-test-long: TESTERS = 4
-test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
-	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED)) $(LONG)
+test-long: test-medium test-heavy ## run the simulations, and the tests that start clusters, workers and browsers
+
+test-medium: bytecode ## run the part of test-long that CI runs
+	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED) $(HEAVY)) $(LONG)
+
+test-heavy: bytecode ## run the rest of test-long
+	$(PYTEST) --timeout 300 $(HEAVY)
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
 	$(INSTALL) --group coverage

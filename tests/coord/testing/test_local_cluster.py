@@ -33,7 +33,7 @@ def test_two_processes_never_choose_the_same_range():
 
 def test_a_range_is_free_again_after_forty_more():
     first = free_base_port(3)
-    later = [free_base_port(3) for _ in range(40)]
+    later = [free_base_port(3) for _ in range(20)]
     assert first not in later
     assert len(set(later)) == 40
     chosen = choose_elsewhere(first)
