@@ -65,8 +65,12 @@ def test_a_cluster_is_seen_through_the_death_of_its_members(cluster: LocalProces
     with coord.connect(cluster.endpoints) as client:
         for number in range(20):
             client.put(f"seen/{number}", "x" * 100)
+        wait_for(  # the followers may still be connecting to each other
+            lambda: all(get(each, "/readyz") == (200, "ok\n") for each in addresses.values()),
+            60.0,
+            cluster.log,
+        )
         for address in addresses.values():
-            assert get(address, "/readyz") == (200, "ok\n")
             assert json.loads(get(address, "/health")[1]) == {"health": "true", "reason": ""}
         found = scrape(addresses[leader])
         assert found["coord_is_leader"] == 1

@@ -31,10 +31,10 @@ def test_two_processes_never_choose_the_same_range():
     assert "no free ports" in refused.stderr
 
 
-def test_a_range_is_free_again_after_forty_more():
+def test_a_range_is_free_again_after_twenty_more():
     first = free_base_port(3)
     later = [free_base_port(3) for _ in range(20)]
     assert first not in later
-    assert len(set(later)) == 40
+    assert len(set(later)) == 20
     chosen = choose_elsewhere(first)
     assert chosen.stdout.split() == [str(first)], chosen.stderr
