@@ -7,10 +7,11 @@ is sent again until the session ends.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol
 
+import msgspec
 import structlog
 from attrs import define, evolve
 
@@ -42,6 +43,7 @@ from coord.workers.worker.held_job import (
     Leave,
     PutBack,
     Settled,
+    Settlement,
     SnoozeUntil,
     Verdict,
     dead_letter,
@@ -83,12 +85,12 @@ class CommitterOwner(Protocol):
         """Receive the claimed jobs."""
         ...
 
-    def release_ops(self, held: HeldJob) -> list[TxnOp]:
-        """Return operations to add to the transaction of a verdict; their replies are ignored."""
+    def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
+        """Return operations to add to the transaction of verdicts; their replies are ignored."""
         ...
 
-    def on_settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
-        """Called with the result of a verdict."""
+    def on_settled(self, results: Sequence[Settlement]) -> None:
+        """Called with the results of the verdicts of one transaction."""
         ...
 
 
@@ -270,21 +272,21 @@ class Committer:
         # The order matters: the replies are read below in this order. Those to the later operations
         # are not needed.
         steps += [source.claiming(limit) for source, limit in batch.claims]
-        for entry in batch.entries:
-            steps += self._owner.release_ops(entry.held)
+        steps += self._owner.release_ops([entry.held for entry in batch.entries])
         steps += announce_left(self._places, _left(batch.entries))
         reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
         has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
-        for entry in batch.entries:
-            self._on_reply(entry, next(replies))
+        if results := list(filter(None, map(self._on_reply, batch.entries, replies))):
+            self._owner.on_settled(results)
         hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.on_fetched(source, source.claimed(next(replies), limit, hides=hides))
 
-    def _on_reply(self, entry: _Entry, answer: Reply) -> None:
-        """Report the result of a verdict, or send another if a signal has made it fail."""
+    def _on_reply(self, entry: _Entry, answer: Reply) -> Settlement | None:
+        """Return the result of a verdict, or send another if a signal has made it fail."""
+        result = None
         how = settlement_result(answer, entry.held)
         if how is Settled.STALE and is_woken(answer, entry.held):
             entry.held.attempt = 1 if isinstance(entry.verdict, SnoozeUntil) else entry.held.attempt
@@ -293,11 +295,12 @@ class Committer:
             named := with_signals(self._places, answer, entry.held, entry.verdict)
         ):
             self._entries.append(evolve(entry, verdict=named))
-            return
+            return None
         else:
-            self._owner.on_settled(entry.held, entry.verdict, how)
+            result = entry.held, entry.verdict, how
         if entry.drafts is not None and self._group is not None:
             self._spawn(partial(self._discard_drafts, entry.held))
+        return result
 
     async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
         """Write the missing pages of a result; bury the job if a worker could not read them."""
@@ -401,7 +404,7 @@ class Committer:
             if entry.alone:
                 # Not even this can be written: the job stays claimed until the session ends.
                 del self._entries[0]
-                self._owner.on_settled(entry.held, entry.verdict, Settled.STALE)
+                self._owner.on_settled([(entry.held, entry.verdict, Settled.STALE)])
         # A claim alone was refused: sending it again would fail in the same way.
         if not batch.entries:
             raise error
@@ -438,7 +441,7 @@ def _contest(entry: _Entry, uniques: set[str]) -> bool:
     if not (isinstance(entry.verdict, End) and entry.verdict.spawned):
         return False
     own = {each.unique for each in entry.verdict.spawned if each.unique}
-    entry.verdict = evolve(entry.verdict, contested=frozenset(own & uniques))
+    entry.verdict = msgspec.structs.replace(entry.verdict, contested=frozenset(own & uniques))
     uniques |= own
     return bool(entry.verdict.contested)
 

@@ -30,7 +30,7 @@ from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.jobs.transitions import put_back
-from coord.workers.worker.held_job import Claim, claim_of
+from coord.workers.worker.held_job import Claim, HeldJob, claim_of
 from coord.workers.worker.offers import Offers
 from coord.workers.worker.queue_finder import QueueFinder
 from coord.workers.worker.settings import QUEUES_MAX, WorkerSettings
@@ -490,9 +490,15 @@ class Fetcher:
         """Record that a claim has ended."""
         self._sources[queue].on_claim_ended(claim)
 
-    def freed(self, queue: str, claim: Claim) -> list[TxnOp]:
-        """Return operations for the end of a claim: its slot is offered again if it was offered."""
-        return self._sources[queue].offers.settling(claim, self._offered())
+    def release_ops(self, jobs: Iterable[HeldJob]) -> list[TxnOp]:
+        """Return operations for the ends of claims: slots that were offered are offered again."""
+        count = self._offered()
+        return [
+            step
+            for held in jobs
+            if (offers := self._sources[held.id.queue].offers).is_in_use
+            for step in offers.settling(claim_of(held.kv), count)
+        ]
 
     @property
     def is_active(self) -> bool:

@@ -152,8 +152,7 @@ class HeldJob:
         )
 
 
-@frozen
-class End:
+class End(msgspec.Struct, frozen=True):
     """The job has ended."""
 
     ending: JobOutcome
@@ -211,6 +210,9 @@ class Settled(Enum):
     DONE = "done"
     CANCELLED = "cancelled"  #: the job was to wait, but cancellation was requested
     STALE = "stale"  #: the claim had ended; nothing was written
+
+
+Settlement = tuple[HeldJob, Verdict, Settled]
 
 
 def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: Draw) -> Verdict:

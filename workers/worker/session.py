@@ -59,6 +59,7 @@ from coord.workers.worker.held_job import (
     PutBack,
     RetryLater,
     Settled,
+    Settlement,
     Verdict,
     before_start,
     claim_of,
@@ -462,18 +463,22 @@ class WorkerSession:
         self._dispatcher.dispatch()
         self._dispatcher.sweep_later()
 
-    def release_ops(self, held: HeldJob) -> list[TxnOp]:
-        """Return the operations that free a job's slot, for the transaction of its verdict."""
-        entry = [] if held.taken is None else [release_entry(held.taken[1], held.kv)]
-        return [*self._fetcher.freed(held.id.queue, claim_of(held.kv)), *entry]
+    def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
+        """Return the operations that free the slots of jobs, to be sent with their verdicts."""
+        entries = [release_entry(held.taken[1], held.kv) for held in jobs if held.taken]
+        return [*self._fetcher.release_ops(jobs), *entries]
 
-    def on_settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
-        """Forget and count a job whose verdict the store has answered."""
+    def on_settled(self, results: Sequence[Settlement]) -> None:
+        """Forget and count the jobs whose verdicts the store has answered."""
+        for result in results:
+            self._forget(*result)
+        self._fetcher.on_capacity()
+
+    def _forget(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
         self._held.pop(claim_of(held.kv), None)
         self._starts.discard(held)
         self._settling -= 1
         self._taken -= held.taken is not None
-        self._fetcher.on_capacity()
         self._fetcher.on_claim_ended(held.id.queue, held.kv)
         job = str(held.id)
         if job in self._reported:

@@ -3,7 +3,6 @@
 import contextlib
 
 import msgspec
-from attrs import evolve
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
@@ -132,7 +131,8 @@ def with_signals(places: KeyLayout, reply: Reply, held: HeldJob, verdict: Verdic
     if found <= named:
         return None
     names = tuple(sorted(found | named)[:SIGNAL_NAMES_MAX])
-    return evolve(verdict, ending=msgspec.structs.replace(verdict.ending, unconsumed_signals=names))
+    ending = msgspec.structs.replace(verdict.ending, unconsumed_signals=names)
+    return msgspec.structs.replace(verdict, ending=ending)
 
 
 def size_bytes(settlement: Txn) -> int:
@@ -284,7 +284,7 @@ def _is_ours(value: bytes, held: HeldJob) -> bool:
 
 def _only_result(verdict: End) -> End:
     ending = msgspec.structs.replace(verdict.ending, log="", history=(), tags=(), journal=())
-    return evolve(verdict, ending=ending)
+    return msgspec.structs.replace(verdict, ending=ending)
 
 
 def _without_logs(job: Job) -> Job:
@@ -296,7 +296,7 @@ def _without_log(verdict: Verdict, job: Job) -> Verdict:
     if isinstance(verdict, End):
         ending = msgspec.structs.replace(verdict.ending, log="", history=job.history)
         attempt = verdict.attempt and msgspec.structs.replace(verdict.attempt, log="")
-        return evolve(verdict, ending=ending, attempt=attempt)
+        return msgspec.structs.replace(verdict, ending=ending, attempt=attempt)
     if isinstance(verdict, RetryLater):
         return RetryLater(msgspec.structs.replace(verdict.attempt, log=""), verdict.due_unix_ms)
     return PutBack() if isinstance(verdict, PutBack) else verdict

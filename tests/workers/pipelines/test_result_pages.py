@@ -218,11 +218,11 @@ class _Scanner:
     def plan_claims(self) -> list[Any]:
         return []
 
-    def release_ops(self, held: HeldJob) -> list[Any]:
+    def release_ops(self, jobs: list[HeldJob]) -> list[Any]:
         return []
 
-    def on_settled(self, held: HeldJob, verdict: object, how: Settled) -> None:
-        self.how = how
+    def on_settled(self, results: list[tuple[HeldJob, object, Settled]]) -> None:
+        ((_, _, self.how),) = results
 
 
 async def _pages(world: PipelineWorld, made: str) -> int:

@@ -189,11 +189,11 @@ class Owner:
     def on_fetched(self, source, fetched):
         raise AssertionError("nothing was claimed")
 
-    def release_ops(self, held):
+    def release_ops(self, jobs):
         return []
 
-    def on_settled(self, held, verdict, how):
-        self.settlements.append(how)
+    def on_settled(self, results):
+        self.settlements += [how for _, _, how in results]
 
 
 class TwiceRefusing:
