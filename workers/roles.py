@@ -78,14 +78,23 @@ def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...
     )
 
 
-def operator(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
+def operator(
+    space: bytes, queues: Sequence[str] = (), schedules: Sequence[str] = ()
+) -> tuple[Permission, ...]:
     """May edit schedules, gates, queues and limits, replay jobs, and give orders to workers.
 
     An order is stored under the lease of its worker, which requires the permission to write all
     keys of that lease.
+
+    With schedules, it reads everything, and only creates, edits, pauses, removes and backfills
+    those. A name that ends with "*" stands for all that begin like it.
     """
     _check_no(queues)
-    return (permission("readwrite", space, prefix=True),)
+    if not schedules:
+        return (permission("readwrite", space, prefix=True),)
+    at = KeyLayout(space)
+    editing = (each for name in dict.fromkeys(schedules) for each in _editing(at, name))
+    return (*viewer(space), _matching(at.activity, b""), *editing)
 
 
 def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -118,6 +127,17 @@ def _enqueuing(at: KeyLayout, name: str) -> Iterator[Permission]:
     reserved = (at.groups + each.encode() for each in ("@", PIPELINE_GROUPS))
     for low, high in _ranges_without(at.groups, reserved):
         yield permission("write", low, range_end=high, pattern=at.groups + b"*/*/" + job)
+
+
+def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
+    """Yield the permissions to edit one schedule, or for "NAME*" all that begin with NAME."""
+    keys, name, is_prefix = ScheduleKeys(at), pattern.removesuffix("*"), pattern.endswith("*")
+    if pattern != "*":
+        check_name("schedule", name)
+    for key in (keys.spec(name), keys.state(name), keys.backfill(name)):
+        yield permission("write", key, prefix=is_prefix)
+    history = keys.histories + name.encode() if is_prefix else keys.history(name)
+    yield _matching(history, b"*/" if is_prefix else b"")  # it appends edits, and changes none
 
 
 def _requests(at: KeyLayout) -> tuple[bytes, ...]:

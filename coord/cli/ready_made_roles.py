@@ -16,17 +16,21 @@ def kinds() -> tuple[str, ...]:
     return tuple(sorted(each.name for each in entry_points(group=GROUP)))
 
 
-def permissions_of(kind: str, space: bytes, queues: Sequence[str]) -> tuple[Permission, ...]:
+def permissions_of(
+    kind: str, space: bytes, queues: Sequence[str], schedules: Sequence[str] = ()
+) -> tuple[Permission, ...]:
     """Return the permissions of a kind of role in one job space.
 
     Args:
         kind: one of `kinds`.
         space: prefix of the job space.
         queues: limit the role to these queues, if any.
+        schedules: limit an operator to these schedules, if any.
 
     Raises:
         Misuse: this kind of role cannot be limited to queues.
     """
     (found,) = entry_points(group=GROUP, name=kind)
-    allowed: tuple[Permission, ...] = found.load()(space, queues)
+    limits = {"schedules": schedules} if schedules else {}
+    allowed: tuple[Permission, ...] = found.load()(space, queues, **limits)
     return allowed

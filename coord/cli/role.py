@@ -53,6 +53,10 @@ def role() -> None:
     help="With viewer, enqueuer or signaller: only this queue. May be repeated."
 )  # fmt: skip
 @click.option(
+    "--schedule", "schedules", multiple=True, metavar="NAME",
+    help="With operator: change only this schedule, or all like 'push-*'. May be repeated."
+)  # fmt: skip
+@click.option(
     "--replace",
     is_flag=True,
     help="If the role exists, replace all its permissions; its users keep it.",
@@ -65,6 +69,7 @@ def add(
     space: bytes | None,
     queues: tuple[str, ...],
     replace: bool,
+    schedules: tuple[str, ...] = (),
 ) -> None:
     """Create the role NAME, without permissions or with those of a ready-made role (--like).
 
@@ -79,12 +84,15 @@ def add(
     Example:
         coord role add shop-worker --like worker --space shop/
         coord role add mailer --like enqueuer --queue mail
+        coord role add marketing --like operator --schedule 'push-*'
         coord role add reader
     """
     if like is None and (space is not None or queues):
         raise click.UsageError("--space and --queue need --like")
+    if schedules and like != "operator":
+        raise click.UsageError("--schedule needs --like operator")
     space = space or SPACE_DEFAULT
-    given = _ready_made(like, space, queues) if like is not None else ()
+    given = _ready_made(like, space, queues, schedules) if like is not None else ()
     client.auth.add_role(name, given, replace=replace)
     click.echo(f"Role {name} {'set' if replace else 'created'}")
     if like is not None and not space.endswith(b"/"):
@@ -208,12 +216,14 @@ def revoke(client: coord.Client, name: str, key: bytes, **keys: Any) -> None:
     click.echo(f"Permission is revoked from role {name}")
 
 
-def _ready_made(like: str, space: bytes, queues: Sequence[str]) -> tuple[Permission, ...]:
+def _ready_made(
+    like: str, space: bytes, queues: Sequence[str], schedules: Sequence[str]
+) -> tuple[Permission, ...]:
     if like not in (known := kinds()):
         near = difflib.get_close_matches(like, known)
         hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
         raise click.UsageError(f"no ready-made role {like!r}; {hint}", click.get_current_context())
-    return permissions_of(like, space, queues)
+    return permissions_of(like, space, queues, schedules)
 
 
 def _print_table(found: Iterable[RoleInfo]) -> None:

@@ -4,8 +4,9 @@ This is calculated from the keys that each action writes. The cluster checks eve
 test compares the two.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
+from coord.auth.records import Permission
 from coord.auth.rights import Rights, span_of
 from coord.client import ops
 from coord.workers.console.console import Console
@@ -14,7 +15,7 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.keys import ScheduleKeys
 
 Allowed = dict[str, bool | list[str]]
-"""For each action: whether it is allowed, or in which queues."""
+"""For each action: whether it is allowed, or for which queues or schedules."""
 
 _QUEUE_ACTIONS: dict[str, Callable[[KeyLayout, str], Iterable[bytes]]] = {
     "jobs/cancel": lambda at, queue: (*_job_keys(at, queue), at.cancels + f"{queue}:".encode()),
@@ -28,6 +29,7 @@ _ACTIONS: dict[str, Callable[[KeyLayout], Iterable[bytes]]] = {
     "limits": lambda at: (at.limits, at.queues),
     "schedules": lambda at: (at.schedules,),
     "schedules/run": lambda at: (ScheduleKeys(at).states, at.queues, at.uniques),
+    "schedules/cancel": lambda at: (ScheduleKeys(at).backfills, at.queues, at.pipelines),
     "gates": lambda at: (at.gates, at.queues),
     "jobs/signal": lambda at: (at.signals,),
     "jobs/wake": lambda at: (at.space,),  # a running job is written under its worker's lease
@@ -47,14 +49,30 @@ async def find_rights(console: Console) -> Allowed:
     user, at = console.cluster_user, console.jobs.places
     if not user:
         return {action: True for action in (*_QUEUE_ACTIONS, *_ACTIONS)}
-    rights = Rights(await permissions_of(console.jobs.client))
+    rights = Rights(permissions := await permissions_of(console.jobs.client))
     allowed: Allowed = {action: _may_write(rights, keys(at)) for action, keys in _ACTIONS.items()}
+    if not allowed["schedules"]:
+        allowed["schedules"] = sorted({*_schedules(rights, permissions, ScheduleKeys(at))}) or False
     if _may_write(rights, (at.queues, at.due, at.cancels, at.uniques, at.groups)):
         return allowed | dict.fromkeys(_QUEUE_ACTIONS, True)
     queues = await console.jobs.queues()
     for action, keys_of in _QUEUE_ACTIONS.items():
         allowed[action] = [queue for queue in queues if _may_write(rights, keys_of(at, queue))]
     return allowed
+
+
+def _schedules(
+    rights: Rights, permissions: Iterable[Permission], at: ScheduleKeys
+) -> Iterator[str]:
+    """Yield the single schedules that may be edited; "NAME*" for all that begin with NAME."""
+    for each in permissions:
+        name = each.key.removeprefix(at.specs).decode(errors="replace")
+        keys = (at.spec(name), at.state(name))
+        if each.key.startswith(at.specs) and rights.may_append(at.history(name)):
+            if _may_write(rights, keys):
+                yield f"{name}*"
+            elif all(rights.may_write(*span_of(key, b"")) for key in keys):
+                yield name
 
 
 def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:

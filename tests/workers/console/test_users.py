@@ -36,6 +36,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
                 *user_ops("enqueuer", "enqueuer", *roles.enqueuer(at)),
                 *user_ops("mailer", "mailer", *roles.enqueuer(at, ("mail",))),
                 *user_ops("operator", "operator", *roles.operator(at)),
+                *user_ops("mia", "mia", *roles.operator(at, schedules=("push-*", "letter"))),
                 *user_ops("worker", "worker", *roles.worker(at)),
             )
             request = users_on(0, *people)
@@ -75,6 +76,23 @@ def test_edits_are_recorded_with_the_name_of_the_user(browser: Browser) -> None:
         ("operator", "operator"),
         ("root", "root"),
     ]
+
+
+def test_a_role_for_some_schedules_changes_only_those(browser: Browser) -> None:
+    log_in(browser, "mia")
+    rights = browser.get("/api/rights")
+    assert {action: each for action, each in rights.items() if each} == {
+        "schedules": ["letter", "push-*"]
+    }
+    for at in ("/api/schedules/push-monday", "/api/schedules/letter"):
+        browser.post(f"{at}/set", job="report", cron="@daily")
+        browser.post(f"{at}/run", 403)
+        browser.post(f"{at}/backfill", first="2020-01-01", last="2020-01-02")
+        for action in ("backfill/pause", "pause", "resume", "undo", "remove"):
+            browser.post(f"{at}/{action}")
+    for name in ("letters", "push", "billing"):
+        browser.post(f"/api/schedules/{name}/set", 403, job="report", cron="@daily")
+    assert "letter" in str(browser.get("/api/activity?text=mia+remove"))
 
 
 def test_a_wrong_password_is_refused(browser: Browser) -> None:
