@@ -74,6 +74,10 @@ class Catalog:
         """Return the declared options of a function; None if it is unknown."""
         return next((each.options for each in self._versions(name)), None)
 
+    def signature(self, name: str) -> Signature | None:
+        """Return the newest signature of a function; None if it is unknown."""
+        return next((each.signature for each in self._versions(name)), None)
+
     def codecs(self, name: str) -> Codecs | None:
         """Return the codecs for the arguments of a function, if they are at hand."""
         return self.app.codecs if self.app and self.app.find(name) else None

@@ -12,7 +12,7 @@ from datetime import date, timedelta
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import Put, TxnOp
+from coord.protocol.requests import Put, SortOrder, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
@@ -138,7 +138,12 @@ class PipelineStore:
         return decode_pipeline(kv.value)
 
     async def list(
-        self, *, ended: bool = False, limit: int = LIST_PIPELINES, after: str = ""
+        self,
+        *,
+        ended: bool = False,
+        limit: int = LIST_PIPELINES,
+        after: str = "",
+        newest_first: bool = False,
     ) -> list[tuple[str, Run]]:
         """Return the ids and progress of pipelines, oldest first.
 
@@ -146,13 +151,17 @@ class PipelineStore:
             ended: return those that have ended, instead of the living ones.
             limit: maximum number of pipelines.
             after: the id to continue after.
+            newest_first: return them in the opposite order.
         """
         prefix = self.places.ended if ended else self.places.live
-        end = ops.prefix_end(prefix)
-        start = prefix + after.encode() + (b"~" if after else b"")
+        start, end = prefix, ops.prefix_end(prefix)
+        if after:
+            key = prefix + after.encode()
+            start, end = (start, key) if newest_first else (key + b"~", end)
+        order = SortOrder.DESCEND if newest_first else SortOrder.NONE
         found: list[tuple[str, Run]] = []
         while len(found) < limit:
-            reply = await self.site.client.get(start, range_end=end, limit=limit)
+            reply = await self.site.client.get(start, range_end=end, limit=limit, sort_order=order)
             for kv in reply.kvs:
                 name = kv.key.removeprefix(prefix).decode(errors="replace")
                 run = decode_run(kv.value) if "/" not in name else None
@@ -160,7 +169,8 @@ class PipelineStore:
                     found.append((name, run))
             if not reply.more:
                 break
-            start = reply.kvs[-1].key + b"\0"
+            key = reply.kvs[-1].key
+            start, end = (start, key) if newest_first else (ops.key_after(key), end)
         return found[:limit]
 
     async def wait(

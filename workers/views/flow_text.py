@@ -10,6 +10,7 @@ import msgspec
 from coord.workers.flows.history import entry_of, plain
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, Status, line_of, short_name
 from coord.workers.flows.store import FlowView
+from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
@@ -29,6 +30,8 @@ class Row(msgspec.Struct, frozen=True):
         signal: the name of the signal that it waits for, if any.
         can_answer: whether a person can set its result.
         arguments: those of a step, each cut short; None if there are none.
+        due_unix_ms: when its wait ends; 0 for never.
+        error: why its last attempt failed, with the traceback.
     """
 
     line: JournalLine
@@ -37,6 +40,8 @@ class Row(msgspec.Struct, frozen=True):
     signal: str = ""
     can_answer: bool = False
     arguments: Any = None
+    due_unix_ms: int = 0
+    error: str = ""
 
 
 def rows(view: FlowView, *, full: bool = False) -> list[Row]:
@@ -72,6 +77,8 @@ def _row(view: FlowView, name: str, record: Record) -> Row:
         _signal_of(name) if waits and record.kind is Kind.SIGNAL else "",
         is_open and record.kind in (Kind.STEP, Kind.UNDO, Kind.SIGNAL),
         entry.arguments,
+        record.due_unix_ms,
+        described(record.error),
     )
 
 

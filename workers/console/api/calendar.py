@@ -1,21 +1,19 @@
-"""`/api/calendar`: how often each schedule is due in each of the next 24 hours."""
+"""`/api/calendar`: when the schedules are due in the next 24 hours, and in a month."""
 
 import asyncio
-from itertools import islice
 from typing import Any
 
 from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.console import console_of
+from coord.workers.console.days import due_days, first_dues, month_of
 from coord.workers.console.responses import get
 from coord.workers.schedules.schedule import Rule
-from coord.workers.schedules.times import dues
 
 HOUR_MS = 3_600_000
 HOURS = 24
 COUNT_MAX = 10  # due times counted in an hour; means "10 or more"
-SCHEDULES_MAX = 50
 
 
 async def show(request: Request) -> dict[str, Any]:
@@ -24,7 +22,7 @@ async def show(request: Request) -> dict[str, Any]:
     now_unix_ms = store.timer.now_unix_ms()
     first_unix_ms = now_unix_ms - now_unix_ms % HOUR_MS
     found = []
-    for listed in (await store.list())[:SCHEDULES_MAX]:
+    for listed in await store.list():
         if not listed.schedule.paused:
             counts = _by_hour(listed.schedule.rule, now_unix_ms, first_unix_ms)
             if any(counts):
@@ -33,13 +31,27 @@ async def show(request: Request) -> dict[str, Any]:
     return {"first_unix_ms": first_unix_ms, "count_max": COUNT_MAX, "schedules": found}
 
 
+async def show_month(request: Request) -> dict[str, Any]:
+    """Return the coming due times of all schedules that are not paused, by day of a month."""
+    store, zone = console_of(request).schedules, request.query_params.get("zone", "UTC")
+    now_unix_ms = store.timer.now_unix_ms()
+    month = month_of(request.query_params.get("month", ""), zone, now_unix_ms)
+    days: dict[str, list[dict[str, Any]]] = {}
+    for listed in await store.list():
+        if not listed.schedule.paused:
+            for day, due in due_days(listed.schedule.rule, month, now_unix_ms).items():
+                days.setdefault(day, []).append({"name": listed.schedule.name, **due})
+        await asyncio.sleep(0)
+    return {"month": month[0].month, "days": days}
+
+
 def _by_hour(rule: Rule, now_unix_ms: int, first_unix_ms: int) -> list[int]:
     counts = []
     for hour in range(HOURS):
         start = max(now_unix_ms, first_unix_ms + hour * HOUR_MS - 1)
         end = first_unix_ms + (hour + 1) * HOUR_MS - 1
-        counts.append(sum(1 for _ in islice(dues(rule, start, end), COUNT_MAX)))
+        counts.append(len(first_dues(rule, start, end, COUNT_MAX)))
     return counts
 
 
-ROUTES: list[Route] = [get("/api/calendar", show)]
+ROUTES: list[Route] = [get("/api/calendar", show), get("/api/calendar/month", show_month)]

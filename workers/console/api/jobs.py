@@ -87,10 +87,10 @@ async def list_jobs(request: Request) -> dict[str, Any]:
     if request.query_params.get("order") == "newest":
         found = await _newest(console, match, limit, after or "")
         jobs = await _with_causes(console, Page(found.jobs, found.after))
-        return {"jobs": [_row(each) for each in jobs], "after": found.after, "left": found.left}
+        return {"jobs": [job_row(each) for each in jobs], "after": found.after, "left": found.left}
     page = await _search(console, match, frozenset(State), limit, after)
     jobs = await _with_causes(console, page)
-    return {"jobs": [_row(found) for found in jobs], "after": page.after}
+    return {"jobs": [job_row(found) for found in jobs], "after": page.after}
 
 
 async def count_jobs(request: Request) -> dict[str, Any]:
@@ -127,7 +127,7 @@ async def show_job(request: Request) -> dict[str, Any]:
             is_cut |= details[part][value] != complete
     progress, started_unix_ms = None, 0
     if found.state is State.HELD:
-        started_unix_ms = await _running_since(console, found)
+        started_unix_ms = await running_since(console, found)
         progress = await AsyncJobHandle[object](console.jobs, job_id).progress()
     waits = await explain_job(console.pipelines, job_id)
     return {
@@ -251,7 +251,7 @@ async def _newest(console: Console, match: Match, limit: int, after: str) -> Sea
     )
 
 
-async def _running_since(console: Console, found: JobStatus) -> int:
+async def running_since(console: Console, found: JobStatus) -> int:
     """Return the start of a running job; 0 unless its worker's entry lists it."""
     reply = await console.jobs.client.get(console.jobs.places.workers + found.worker.encode())
     entries = filter(None, (read_entry(kv.value) for kv in reply.kvs))
@@ -282,7 +282,8 @@ async def _with_causes(console: Console, page: Page) -> list[JobStatus]:
     return [complete.get(found.id, found) for found in page.jobs]
 
 
-def _row(found: JobStatus) -> dict[str, Any]:
+def job_row(found: JobStatus) -> dict[str, Any]:
+    """Return a job as lists show it."""
     job, ending = found.job, found.ending
     return {
         "id": str(found.id),

@@ -6,12 +6,14 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
+from coord.workers.console.api import stages
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, int_parameter, post, read_body
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
 
 PAGE_PIPELINES = 50
+SEARCHED_PIPELINES = 1_000  # by one request with a filter
 
 
 class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -37,12 +39,27 @@ class RetryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def list_pipelines(request: Request) -> dict[str, Any]:
-    """Return a page of the running pipelines, or with `ended` of those that have ended."""
+    """Return a page of the running pipelines, or with `ended` of those that have ended.
+
+    With `text`, only those that have each of its words in their title or state.
+    """
     limit = int_parameter(request, "limit", PAGE_PIPELINES, PAGE_PIPELINES)
-    after, ended = request.query_params.get("after", ""), "ended" in request.query_params
-    found = await console_of(request).pipelines.list(ended=ended, limit=limit, after=after)
-    pipelines = [redacted_pipeline(run_json(pipeline_id, run)) for pipeline_id, run in found]
-    return {"pipelines": pipelines, "after": found[-1][0] if len(found) == limit else ""}
+    query = request.query_params
+    words = query.get("text", "").casefold().split()
+    searched = SEARCHED_PIPELINES if words else limit
+    read = await console_of(request).pipelines.list(
+        ended="ended" in query,
+        limit=searched,
+        after=query.get("after", ""),
+        newest_first=query.get("order") == "newest",
+    )
+    found = [
+        (pipeline_id, run)
+        for pipeline_id, run in read
+        if all(word in f"{run.title} {run.state.value}".casefold() for word in words)
+    ][:limit]
+    after = found[-1][0] if len(found) == limit else read[-1][0] if len(read) == searched else ""
+    return {"pipelines": [redacted_pipeline(run_json(*each)) for each in found], "after": after}
 
 
 async def show_pipeline(request: Request) -> dict[str, Any]:
@@ -87,4 +104,5 @@ ROUTES: list[Route] = [
     post("/api/pipelines/{id}/signal", signal),
     post("/api/pipelines/{id}/cancel", cancel),
     post("/api/pipelines/{id}/retry", retry),
+    *stages.ROUTES,
 ]

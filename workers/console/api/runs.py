@@ -1,5 +1,6 @@
 """`/api/schedules/NAME`: list its runs; start, pause, resume and cancel a backfill."""
 
+from datetime import timedelta
 from typing import Any
 
 import msgspec
@@ -7,12 +8,16 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.console import console_of, schedules_with_app
+from coord.workers.console.days import date_of, days_from
 from coord.workers.console.responses import get, int_parameter, post, read_body
+from coord.workers.console.run_grid import read_grid
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
 
 PAGE_RUNS = 30
 RUNS_MAX = 1_000
+GRID_DAYS = 21
+GRID_DAYS_MAX = 92
 
 
 class BackfillBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,6 +39,15 @@ async def list_runs(request: Request) -> dict[str, Any]:
     backfill = await store.get_backfill(name)
     shown = backfill and redacted(backfill, full=True) | {"text": backfill_text(backfill)}
     return {"runs": list(map(record_json, runs)), "backfill": shown}
+
+
+async def show_grid(request: Request) -> dict[str, Any]:
+    """Return the outcomes of runs and stages for some `days` up to `last`, by default today."""
+    console, count = console_of(request), int_parameter(request, "days", GRID_DAYS, GRID_DAYS_MAX)
+    schedule = (await console.schedules.find(request.path_params["name"])).schedule
+    zone, now_unix_ms = schedule.rule.zone, console.schedules.timer.now_unix_ms()
+    last = date_of(request.query_params.get("last", ""), zone, now_unix_ms)
+    return await read_grid(console, schedule, days_from(last - timedelta(count - 1), count, zone))
 
 
 async def start_backfill(request: Request) -> dict[str, Any]:
@@ -78,6 +92,7 @@ async def cancel_backfill(request: Request) -> dict[str, Any]:
 
 ROUTES: list[Route] = [
     get("/api/schedules/{name}/runs", list_runs),
+    get("/api/schedules/{name}/grid", show_grid),
     post("/api/schedules/{name}/backfill", start_backfill),
     post("/api/schedules/{name}/backfill/pause", pause_backfill),
     post("/api/schedules/{name}/backfill/resume", resume_backfill),

@@ -13,11 +13,14 @@ from coord.aliases import from_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app import json_form
 from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.app.shapes import shape_of
 from coord.workers.console.console import Console, console_of, schedules_with_app
+from coord.workers.console.days import due_days, month_of
 from coord.workers.console.responses import get, post, read_body
-from coord.workers.errors import UnknownSchedule
+from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
+from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
@@ -165,16 +168,7 @@ async def try_rule(request: Request) -> dict[str, Any]:
 async def set_schedule(request: Request) -> dict[str, Any]:
     """Create or change a schedule; return its revision."""
     console, name = console_of(request), request.path_params["name"]
-    given = await read_body(request, dict[str, Any])
-    try:
-        body = from_data(
-            {each: given.pop(each) for each in given.keys() & {"revision", "why"}}, SetBody
-        )
-        given |= from_data(given.pop("options", {}), dict[str, Any])
-    except msgspec.ValidationError as error:
-        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
-    jobs, app = console.jobs, request.app.state.application
-    catalog = await read_catalog(jobs.client, jobs.places, app)
+    (body, given), catalog = await _read_edit(request), await _catalog(request)
     revision = await console.schedules.update(
         name,
         lambda old: _changed(name, old, given, catalog),
@@ -183,6 +177,47 @@ async def set_schedule(request: Request) -> dict[str, Any]:
         revision=body.revision,
     )
     return {"name": name, "revision": revision, "warnings": sorted(catalog.warnings)}
+
+
+async def preview_edit(request: Request) -> dict[str, Any]:
+    """Return what `set` would change for the same body, and the due times in a `month`."""
+    console, name = console_of(request), request.path_params["name"]
+    (body, given), listed = await _read_edit(request), await console.schedules.get(name)
+    old, revision = (listed.schedule, listed.revision) if listed else (None, 0)
+    if body.revision not in (None, revision):
+        raise ScheduleChanged(name, revision)
+    catalog = await _catalog(request) if given else Catalog()
+    check_schedule(new := _changed(name, old, given, catalog))
+    new, now_unix_ms = as_meant(new), console.schedules.timer.now_unix_ms()
+    month = month_of(request.query_params.get("month", ""), new.rule.zone, now_unix_ms)
+    return {
+        "before": old and {"rule_words": rule_words(old.rule), "next": _next(console, old)},
+        "after": {"rule_words": rule_words(new.rule), "next": _next(console, new)},
+        "changes": _differences(old, new, given),
+        "warnings": sorted(catalog.warnings),
+        "zone": new.rule.zone,
+        "month": month[0].month,
+        "days": due_days(new.rule, month, now_unix_ms),
+    }
+
+
+async def show_signature(request: Request) -> dict[str, Any]:
+    """Return the names of all known functions, and the parameters of the one named `job`."""
+    catalog, app = await _catalog(request), request.app.state.application
+    names = {name for release in catalog.published for name in release.functions}
+    signature = catalog.signature(request.query_params.get("job", ""))
+    return {
+        "names": sorted(names.union(app.names if app else ())),
+        "parameters": [
+            {
+                "name": each.name,
+                "shape": shape_of(each.annotation),
+                "required": each.default is each.empty,
+            }
+            for each in (signature.parameters if signature else ())
+            if each.kind not in (each.VAR_KEYWORD, each.VAR_POSITIONAL)
+        ],
+    }
 
 
 async def run(request: Request) -> dict[str, Any]:
@@ -213,6 +248,48 @@ def _edit(method: str) -> Callable[[Request], Awaitable[dict[str, Any]]]:
         return {"name": name, "revision": await act(name, by=console.user, why=body.why)}
 
     return edit
+
+
+async def _read_edit(request: Request) -> tuple[SetBody, dict[str, Any]]:
+    """Return the revision and reason in a body, and its settings."""
+    given = await read_body(request, dict[str, Any])
+    try:
+        body = from_data(
+            {each: given.pop(each) for each in given.keys() & {"revision", "why"}}, SetBody
+        )
+        given |= from_data(given.pop("options", {}), dict[str, Any])
+    except msgspec.ValidationError as error:
+        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
+    return body, given
+
+
+async def _catalog(request: Request) -> Catalog:
+    jobs = console_of(request).jobs
+    return await read_catalog(jobs.client, jobs.places, request.app.state.application)
+
+
+def _differences(
+    old: Schedule | None, new: Schedule, given: dict[str, Any]
+) -> list[dict[str, Any]]:
+    """Return the settings that differ, without secrets; of a new schedule, the given ones."""
+    sides = {"before": _entries(old) if old else {}, "after": _entries(new)}
+    found = []
+    for name in sides["before"] | sides["after"]:
+        values = {side: entries[name] for side, entries in sides.items() if name in entries}
+        is_same = len(values) == len(sides) and same(values["before"], values["after"])
+        if not is_same and (old or name.partition(".")[0] in (*given, "queue")):
+            shown = {side: redacted({name: each}, full=True)[name] for side, each in values.items()}
+            found.append({"setting": name, **shown})
+    return found
+
+
+def _entries(schedule: Schedule) -> dict[str, Any]:
+    """Return the settings of a schedule, with each argument by itself as "args.NAME"."""
+    settings: dict[str, Any] = json_form.as_json(settings_of(schedule))
+    del settings["days_off"]  # follows from `holidays`
+    for name in MAPPINGS:
+        settings |= {f"{name}.{key}": each for key, each in settings.pop(name, {}).items()}
+    return settings
 
 
 def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Catalog) -> Schedule:
@@ -257,6 +334,8 @@ ROUTES: list[Route] = [
     post("/api/schedules/try", try_rule),
     get("/api/schedules/{name}", show_schedule),
     post("/api/schedules/{name}/set", set_schedule),
+    post("/api/schedules/{name}/preview", preview_edit),
+    get("/api/signature", show_signature),
     post("/api/schedules/{name}/run", run),
     post("/api/schedules/{name}/undo", undo),
     *(

@@ -1,0 +1,96 @@
+"""`/api/pipelines/ID/stages/NAME`: the jobs of a stage, with their attempts, results and logs.
+
+A pipeline keeps how its jobs have ended for longer than their queues do, but not their arguments.
+"""
+
+from typing import Any
+
+from starlette.requests import Request
+from starlette.routing import Route
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.interfaces import only
+from coord.workers.app.json_form import as_json
+from coord.workers.console.api.jobs import job_row, running_since
+from coord.workers.console.console import Console, console_of
+from coord.workers.console.responses import get
+from coord.workers.errors import UnknownJob
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.job import JobId, plain_result
+from coord.workers.jobs.lookup import JobStatus, ended, find, range_replies
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import group_of
+from coord.workers.views.job_text import attempts_of
+from coord.workers.views.redaction import redacted
+
+PAGE_JOBS = 20
+
+
+async def list_jobs(request: Request) -> dict[str, Any]:
+    """Return a page of the jobs of a stage, with the times of their attempts."""
+    console, group = console_of(request), _group(request)
+    prefixes = (console.jobs.places.group_open(group), console.jobs.places.group_ended(group))
+    start = ops.key_after(request.query_params.get("after", "").encode())
+    reads = [
+        ops.get(each + start, range_end=ops.prefix_end(each), limit=PAGE_JOBS + 1, keys_only=True)
+        for each in prefixes
+    ]
+    replies = range_replies(await console.jobs.client.txn(success=reads))
+    ids = sorted(_id_of(kv) for reply in replies for kv in reply.kvs)
+
+    async def summary(job_id: JobId) -> dict[str, Any] | None:
+        found = await _find(console, group, job_id)
+        return await _summary(console, found) if found else None
+
+    return {
+        "jobs": [each for each in await with_each(ids[:PAGE_JOBS], summary) if each],
+        "after": str(ids[PAGE_JOBS - 1]) if ids[PAGE_JOBS:] else "",
+    }
+
+
+async def show_job(request: Request) -> dict[str, Any]:
+    """Return one job of a stage with its arguments, result and logs."""
+    console, job_id = console_of(request), JobId.parse(request.path_params["job"])
+    found = await _find(console, _group(request), job_id)
+    if found is None:
+        raise UnknownJob(job_id)
+    return await _summary(console, found) | {
+        "arguments": found.args and redacted(described_args(found.args)),
+        "result": found.ending and redacted(plain_result(found.ending)),
+        "attempts": as_json(attempts_of(found)),
+    }
+
+
+def _group(request: Request) -> str:
+    return group_of(request.path_params["id"], request.path_params["stage"])
+
+
+def _id_of(kv: KeyValue) -> JobId:
+    return JobId.parse(kv.key.rpartition(b"/")[2].decode())
+
+
+async def _find(console: Console, group: str, job_id: JobId) -> JobStatus | None:
+    if found := await find(console.jobs.site, job_id):
+        return found
+    key = console.jobs.places.group_ended(group) + job_id.encode()
+    kv = only(await console.jobs.client.get(key))
+    return ended(job_id, kv) if kv else None
+
+
+async def _summary(console: Console, found: JobStatus) -> dict[str, Any]:
+    return job_row(found) | {
+        "started_unix_ms": await running_since(console, found) if found.state is State.HELD else 0,
+        "spans": [
+            {"from": each.started_unix_ms, "to": each.ended_unix_ms, "failed": bool(each.cause)}
+            for each in attempts_of(found)
+            if each.started_unix_ms and each.ended_unix_ms
+        ],
+    }
+
+
+ROUTES: list[Route] = [
+    get("/api/pipelines/{id}/stages/{stage}", list_jobs),
+    get("/api/pipelines/{id}/stages/{stage}/jobs/{job}", show_job),
+]

@@ -1,0 +1,69 @@
+"""Days in a time zone and the due times in them, for calendars and the grid of runs. No I/O."""
+
+from calendar import monthrange
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import date, timedelta
+from functools import lru_cache
+from itertools import islice, pairwise
+from typing import Any, NamedTuple
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.schedules.schedule import Rule
+from coord.workers.schedules.times import dues, iso, parse_time
+
+TIMES_SHOWN = 3  # of one schedule on one day
+YEARS = range(1971, 9000)
+
+
+class Day(NamedTuple):
+    """A date in ISO 8601, which has the times after one and up to another."""
+
+    date: str
+    after_unix_ms: int
+    until_unix_ms: int
+
+    @property
+    def month(self) -> str:
+        """Its month, such as "2027-03"."""
+        return self.date[:7]
+
+
+def date_of(text: str, zone: str, now_unix_ms: int) -> date:
+    """Return the date in a text, or today's for ""; raise Misuse if it or the zone is invalid."""
+    text = text or iso(now_unix_ms, zone)[:10]
+    with suppress(ValueError):
+        if (found := date.fromisoformat(text)).year in YEARS:
+            return found
+    detail = f"{text!r:.100} is no date of the years {YEARS[0]} to {YEARS[-1]}"
+    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+def days_from(first: date, count: int, zone: str) -> list[Day]:
+    """Return consecutive days; where clocks change, one has 23 or 25 hours."""
+    dates = [(first + timedelta(each)).isoformat() for each in range(count + 1)]
+    bounds = pairwise(parse_time(each, zone) - 1 for each in dates)
+    return [Day(each, *span) for each, span in zip(dates[:-1], bounds, strict=True)]
+
+
+def month_of(text: str, zone: str, now_unix_ms: int) -> list[Day]:
+    """Return the days of a month such as "2027-03", or of the current one for ""."""
+    first = date_of(text and f"{text}-01", zone, now_unix_ms).replace(day=1)
+    return days_from(first, monthrange(first.year, first.month)[1], zone)
+
+
+def due_days(rule: Rule, days: Sequence[Day], now_unix_ms: int) -> dict[str, dict[str, Any]]:
+    """Return the first due times that are still to come by date, and whether there are `more`."""
+    found = {}
+    for day in days:
+        if day.until_unix_ms > now_unix_ms:
+            after = max(day.after_unix_ms, now_unix_ms)
+            if times := first_dues(rule, after, day.until_unix_ms, TIMES_SHOWN + 1):
+                found[day.date] = {"times": times[:TIMES_SHOWN], "more": len(times) > TIMES_SHOWN}
+    return found
+
+
+@lru_cache(maxsize=16_384)  # an open page asks again whenever any schedule fires
+def first_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int, limit: int) -> tuple[int, ...]:
+    """Return the first due times after one time and up to another."""
+    return tuple(islice(dues(rule, after_unix_ms, until_unix_ms), limit))
