@@ -71,6 +71,11 @@ class Page:
         """Set the size of the window."""
         self._ask("window/rect", width=width, height=height)
 
+    def emulate(self, width: int, height: int, scale: float = 1) -> None:
+        """Set the exact size of the visible part, and the pixels of a screenshot per CSS pixel."""
+        size = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}
+        self._tell("Emulation.setDeviceMetricsOverride", **size)
+
     def run(self, script: str, *arguments: Any) -> Any:
         """Run a script in the page and return its result."""
         return self._ask("execute/sync", script=script, args=arguments)

@@ -116,6 +116,7 @@ def window(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
     """Return a browser window that all tests share."""
     pytest.importorskip("httpx")
     with chromium(tmp_path_factory.mktemp("browser")) as opened:
+        opened.resize(1280, 900)
         yield opened
 
 

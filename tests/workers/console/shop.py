@@ -1,12 +1,8 @@
-"""A sample application with data for every page of the console.
-
-python -m tests.workers.console.shop PICTURES     # screenshots of all pages
-"""
+"""A sample application with data for every page of the console."""
 
 import logging
 import random
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from copy import copy
@@ -14,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, Popen
 
-from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Context
 from coord.workers.gates.conditions import AllOf, QueueSize, Signal
 from coord.workers.gates.gate import Gate
@@ -31,7 +26,6 @@ from coord.workers.schedules.schedule import Cron, Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
-from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
 
 app = App(space="shop/")
@@ -176,34 +170,3 @@ def paths(served: Served) -> dict[str, str]:
         "queue": "queues/payments", "activity": "activity", "search": "jobs?text=ann",
         "gate": "gates/release", "new-gate": "gates/new", **served.do(find),
     }  # fmt: skip
-
-
-def take_pictures(page: Page, served: Served, folder: Path, look: str) -> None:
-    """Write a screenshot of each page."""
-    for name, path in paths(served).items():
-        page.open(f"{served.address}/{path}")
-        page.wait_for("#main h1")
-        page.wait_for("#live", "live")
-        page.whole_picture(folder / f"{name}-{look}.png")
-
-
-def main(folder: Path) -> None:
-    """Take screenshots of all pages, for desktop, tablet and phone, light and dark."""
-    folder.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix="coord-") as scratch:
-        at = Path(scratch)
-        with started_cluster(at, nodes=3) as cluster, opened_shop(cluster.endpoints, at) as served:
-            for size, width in (("desktop", 1280), ("tablet", 820), ("phone", 0)):
-                with chromium(at / size, phone=not width) as page:
-                    if width:
-                        page.resize(width, 900)
-                    page.open(served.address)
-                    page.wait_for(".need", "3 jobs are dead")
-                    page.wait_for("#main", "customers of November")
-                    for scheme in ("light", "dark"):
-                        page.prefer(scheme)
-                        take_pictures(page, served, folder, f"{size}-{scheme}")
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

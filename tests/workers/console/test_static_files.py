@@ -26,7 +26,7 @@ def test_a_page_names_its_script_and_data(
     named = re.findall(r"<([^>]+)>", link)
     scripts = [each.rpartition("/")[2] for each in named if each.startswith("/pages/")]
     assert {"main.js", "dom.js", module} <= set(scripts)
-    assert len(scripts) == len(set(scripts)) < 12
+    assert len(scripts) == len(set(scripts)) < 20
     assert [each for each in named if each.startswith("/api/")] == [f"/api/{each}" for each in data]
     assert {browser.http.get(each).status_code for each in named} == {200}
 

@@ -51,7 +51,7 @@ export function isAllowed(path, queue = null) {
   const [, , group, ...rest] = path.split("/");
   const allowed = rights.allowed[`${group}/${rest.at(-1)}`] ?? rights.allowed[group] ?? true;
   if (!Array.isArray(allowed)) return allowed;
-  const wanted = queue ?? (group === "queues" ? decodeURIComponent(rest[0]) : null);
+  const wanted = queue ?? (["queues", "schedules"].includes(group) && rest.length ? decodeURIComponent(rest[0]) : null);
   return wanted ? allowed.includes(wanted) : allowed.length > 0;
 }
 

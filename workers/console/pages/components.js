@@ -2,7 +2,7 @@
 
 import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
-import { formatElapsed, formatRelative, formatTime, plural } from "./format.js";
+import { formatElapsed, formatNumber, formatRelative, formatTime, plural } from "./format.js";
 import { toJson } from "./json.js";
 
 /** A link to a page of the console. */
@@ -94,10 +94,35 @@ export const pageHeader = (title, ...buttons) =>
 export const section = (title, ...children) => h("section", null, h("h2", null, title), ...children);
 
 /** A text in place of an empty list. */
-export const emptyText = (...text) => h("p", { class: "quiet" }, ...text);
+export const emptyText = (...text) => h("p", { class: "empty" }, ...text);
+
+/** Labelled values in a row, from [label, value]; those without a value are left out. */
+export const facts = (...pairs) =>
+  h(
+    "dl",
+    { class: "facts" },
+    pairs
+      .filter(([, value]) => value || value === 0)
+      .map(([label, value]) => h("div", null, h("dt", null, label), h("dd", null, value))),
+  );
+
+/** Links to the variants of a page, from {title, path, isCurrent, count}; the count is optional. */
+export const tabs = (label, items) =>
+  h(
+    "div",
+    { class: "tabs", role: "navigation", "aria-label": label },
+    items.map(({ title, path, isCurrent, count }) =>
+      h(
+        "a",
+        { href: path, "aria-current": isCurrent && "true" },
+        title,
+        count != null && h("span", { class: "count" }, formatNumber(count)),
+      ),
+    ),
+  );
 
 /** A value as indented JSON. */
-export const jsonText = (value) => h("pre", null, toJson(value, 2) ?? "");
+export const jsonText = (value) => h("pre", { tabindex: 0 }, toJson(value, 2) ?? "");
 
 /** A button that sends a change and shows the result at the bottom of the page; null if the user may not.
  *
@@ -170,8 +195,8 @@ export function errorText(error) {
   return `${error.outcome === "maybe done" ? "Maybe done; check before you repeat it" : "Not done"}: ${error.message}`;
 }
 
-/** Ask a question; return whether the user agreed. */
-export function askToConfirm(question, label) {
+/** Ask a question, with `details` below it; return whether the user agreed. */
+export function askToConfirm(question, label, ...details) {
   return new Promise((resolve) => {
     const end = (answer) => () => {
       box.close();
@@ -182,6 +207,7 @@ export function askToConfirm(question, label) {
       "dialog",
       { "aria-label": question },
       h("p", null, question),
+      details,
       h(
         "div",
         { class: "acts" },

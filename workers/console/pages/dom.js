@@ -17,7 +17,9 @@ const HANDLERS = [
   "onpointerleave",
 ];
 
-/** Create an element. Properties that start with "on" are event handlers; null and false are ignored. */
+/** Create an element. Properties that start with "on" are event handlers; null and false are ignored.
+ *
+ * `style` is an object of CSS properties, because the content security policy forbids the attribute. */
 export function h(name, properties, ...children) {
   const element = SVG_NAMES.has(name)
     ? document.createElementNS(SVG, name.split(":")[0])
@@ -25,6 +27,8 @@ export function h(name, properties, ...children) {
   for (const [key, value] of Object.entries(properties ?? {})) {
     if (value == null || value === false) continue;
     if (key.startsWith("on")) element[key] = value;
+    else if (key === "style")
+      for (const [property, to] of Object.entries(value)) element.style.setProperty(property, to);
     else if (key === "href" && value.startsWith("/")) element.setAttribute(key, BASE_PATH + value);
     else element.setAttribute(key, value === true ? "" : String(value));
   }
@@ -76,7 +80,9 @@ function update(now, next) {
     if (!next.hasAttribute(name) && name !== "open") now.removeAttribute(name);
   }
   for (const { name, value } of next.attributes) {
-    if (now.getAttribute(name) !== value && name !== "open") now.setAttribute(name, value);
+    if (now.getAttribute(name) === value || name === "open") continue;
+    if (name === "style") now.style.cssText = value;
+    else now.setAttribute(name, value);
   }
   for (const name of HANDLERS) now[name] = next[name];
   if ("checked" in now) now.checked = next.checked;

@@ -42,14 +42,14 @@ export function formatDuration(ms, units = 2) {
   for (const [unit, size] of Object.entries({ d: 86400, h: 3600, min: 60, s: 1 })) {
     const count = Math.floor(seconds / size);
     seconds -= count * size;
-    if (count || (unit === "s" && !parts.length)) parts.push(`${count} ${unit}`);
+    if (count || parts.length) parts.push(count && `${count} ${unit}`);
   }
-  return parts.slice(0, units).join(" ");
+  return parts.slice(0, units).filter(Boolean).join(" ") || "0 s";
 }
 
-/** A duration in its largest unit, or in milliseconds. */
+/** A duration that can be short: "250 ms", "2.5 s", "1 min 35 s". */
 export const formatShortDuration = (ms) =>
-  ms >= 10_000 ? formatDuration(ms, 1) : ms >= 1000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms)} ms`;
+  ms >= 10_000 ? formatDuration(ms) : ms >= 1000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms)} ms`;
 
 /** A time as the value of a datetime-local field. */
 export function dateTimeField(unixMs) {

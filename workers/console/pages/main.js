@@ -3,25 +3,13 @@
 import { BASE_PATH, clearSession, events, getSession, loadRights, post } from "./api.js";
 import { askToConfirm, errorText, link, notify } from "./components.js";
 import { h, morph } from "./dom.js";
-import { browserZone, chooseZone, zone } from "./format.js";
 import { logInPage } from "./log_in.js";
+import { backLink, drawNav, drawSettings, startShell, TITLES } from "./shell.js";
 
 // The page at /jobs is jobs.js, that of one job is job.js. Each page exports title(route), topic (of its
 // live updates), load(route) → data, and view(data, route, tools) → nodes, where the tools are draw(),
 // refresh() and go(). It can export enter(route), leave(), isUnsaved(), and hasSamples. Loading can take long:
 // load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
-const TITLES = {
-  "": "Overview",
-  jobs: "Jobs",
-  schedules: "Schedules",
-  queues: "Queues",
-  gates: "Gates",
-  pipelines: "Pipelines",
-  workers: "Workers",
-  errors: "Errors",
-  functions: "Functions",
-  activity: "Activity",
-};
 const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions"]; // these also have a page for a single one
 const REDRAW_MS = 10_000; // keeps texts such as "5 s ago" current
 const SAMPLE_MS = 2_000;
@@ -148,39 +136,9 @@ async function restart() {
 function draw() {
   if (!shown?.data) return;
   if (!performance.getEntriesByName("content").length) performance.mark("content"); // for measurements
-  morph(main, h("main", null, shown.page.view(shown.data, shown.route, { draw, refresh, go })));
+  morph(main, h("main", null, backLink(shown.route), shown.page.view(shown.data, shown.route, { draw, refresh, go })));
   if (shown.scrollY) scrollTo(0, shown.scrollY);
   shown.scrollY = 0;
-}
-
-function drawNav(part) {
-  const links = Object.entries(TITLES).map(([path, title], index) =>
-    h("a", { href: `/${path}`, accesskey: (index + 1) % 10, "aria-current": path === part ? "page" : null }, title),
-  );
-  const nav = document.getElementById("nav");
-  morph(nav, h("nav", null, links));
-  const current = nav.querySelector("[aria-current]"); // can be outside of the visible part on a phone
-  if (current instanceof HTMLElement) nav.scrollLeft = current.offsetLeft - nav.offsetLeft - 48;
-}
-
-async function drawFooter() {
-  const change = (event) => {
-    chooseZone(event.currentTarget.value);
-    draw();
-  };
-  const zones = [...new Set([browserZone, "UTC"])].map((each) =>
-    h("option", { value: each, selected: each === zone }, each),
-  );
-  const { version } = await getSession();
-  morph(
-    document.getElementById("foot"),
-    h(
-      "footer",
-      null,
-      h("label", null, "Times in ", h("select", { onchange: change }, zones)),
-      h("span", null, `coord ${version}`),
-    ),
-  );
 }
 
 /** Show the user, with a button to log out. */
@@ -259,11 +217,12 @@ addEventListener("popstate", () => {
 history.scrollRestoration = "manual";
 setInterval(draw, REDRAW_MS);
 setInterval(sample, SAMPLE_MS);
+startShell();
 open();
 setTimeout(
   () => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]),
   PRELOAD_MS,
 );
 drawUser()
-  .then(drawFooter)
+  .then(() => drawSettings(draw))
   .catch((error) => showStatus(error.message, true));

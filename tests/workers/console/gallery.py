@@ -1,0 +1,65 @@
+"""Takes screenshots of the console with the sample shop: desktop and phone, light and dark.
+
+python -m tests.workers.console.gallery build/gallery
+python -m tests.workers.console.gallery build/gallery --pages overview jobs --looks phone-dark
+"""
+
+import argparse
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from coord.testing.local_cluster import started_cluster
+from tests.workers.console.chromium import Page, chromium
+from tests.workers.console.served import Served
+from tests.workers.console.shop import opened_shop, paths
+
+SIZES = {"desktop": (1440, 900), "phone": (390, 844)}
+LOOKS = [f"{size}-{scheme}" for size in SIZES for scheme in ("light", "dark")]
+
+
+@contextmanager
+def shop_in_browser() -> Iterator[tuple[Page, Served]]:
+    """Run the shop on three members, and open its overview once the worker is busy."""
+    with (
+        tempfile.TemporaryDirectory(prefix="coord-") as scratch,
+        started_cluster(Path(scratch), nodes=3) as cluster,
+        opened_shop(cluster.endpoints, Path(scratch)) as served,
+        chromium(Path(scratch)) as page,
+    ):
+        page.open(served.address)
+        page.wait_for(".need", "3 jobs are dead")
+        page.wait_for("#main", "customers of November")
+        yield page, served
+
+
+def visit(page: Page, address: str, looks: list[str]) -> Iterator[str]:
+    """Open a page, and yield each look while the page has it."""
+    page.open(address)
+    page.wait_for("#main h1")
+    page.wait_for("#live", "live")
+    for look in looks:
+        size, scheme = look.split("-")
+        page.emulate(*SIZES[size])
+        page.prefer(scheme)
+        yield look
+
+
+def main() -> None:
+    """Write PAGE-LOOK.png for each page and look."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--pages", nargs="+", help="names from shop.paths; all by default")
+    parser.add_argument("--looks", nargs="+", choices=LOOKS, default=LOOKS)
+    options = parser.parse_args()
+    options.folder.mkdir(parents=True, exist_ok=True)
+    with shop_in_browser() as (page, served):
+        known = paths(served)
+        for name in options.pages or known:
+            for look in visit(page, f"{served.address}/{known[name]}", options.looks):
+                page.whole_picture(options.folder / f"{name}-{look}.png")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,56 @@
+// Shows the output of programs in its colours.
+
+import { h } from "./dom.js";
+
+// Control sequences, commands such as the title or a link, and escapes of two or three characters.
+// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it finds
+const ESCAPE = /\x1b(?:\[([\d;:]*)m|\[[0-?]*[ -/]*[@-~]?|\][^\x07\x1b\n]*\x07?|[ -/]?[0-~])?/;
+const COLOURS = ["gray", "red", "green", "yellow", "blue", "magenta", "cyan", ""];
+const LEVELS = { DEBUG: "gray", INFO: "blue", WARNING: "yellow", ERROR: "red", CRITICAL: "red" };
+const LEVEL = new RegExp(`\\b(${Object.keys(LEVELS).join("|")})\\b`);
+
+/** A log, which stays scrolled to its end. */
+export const logText = (text) => h("div", { class: "tail", tabindex: 0 }, h("pre", null, coloured(text)));
+
+/** A text as nodes. ANSI colours become those of the theme, which are always readable; other escapes are dropped. */
+export function coloured(text) {
+  const style = { colour: "", isBold: false };
+  const nodes = document.createDocumentFragment();
+  text.split(ESCAPE).forEach((part, at) => {
+    if (at % 2 && part !== undefined) applyCodes(style, part);
+    else if (part) for (const node of styled(part, style)) nodes.append(node);
+  });
+  return nodes;
+}
+
+function styled(text, { colour, isBold }) {
+  const classes = [colour && `ansi-${colour}`, isBold && "ansi-bold"].filter(Boolean).join(" ");
+  if (classes) return [h("span", { class: classes }, text)];
+  return text.split(LEVEL).map((part, at) => (at % 2 ? h("span", { class: `ansi-${LEVELS[part]}` }, part) : part));
+}
+
+function applyCodes(style, parameters) {
+  const codes = parameters.split(";").map(Number);
+  while (codes.length) {
+    const code = codes.shift();
+    if (code === 0 || code === 39) style.colour = "";
+    if (code === 0 || code === 1 || code === 22) style.isBold = code === 1;
+    if ((code >= 30 && code <= 37) || (code >= 90 && code <= 97)) style.colour = COLOURS[code % 10];
+    if (code === 38 || code === 48) {
+      const colour = codes.shift() === 5 ? paletteColour(codes.shift()) : nearestColour(codes.splice(0, 3));
+      if (code === 38) style.colour = colour;
+    }
+  }
+}
+
+/** The palette has 16 basic colours, a cube of 6 × 6 × 6, and grays. */
+function paletteColour(index) {
+  if (index < 16) return COLOURS[index % 8];
+  return index > 231 ? "gray" : nearestColour([36, 6, 1].map((step) => Math.floor((index - 16) / step) % 6));
+}
+
+/** The bits of a basic colour's number are its red, green and blue. */
+function nearestColour(rgb) {
+  const half = Math.max(...rgb) / 2;
+  return COLOURS[rgb.reduce((bits, value, at) => (value > half ? bits | (1 << at) : bits), 0)];
+}

@@ -1,0 +1,72 @@
+// What surrounds every page: the navigation and the settings.
+
+import { getSession } from "./api.js";
+import { h, morph } from "./dom.js";
+import { browserZone, chooseZone, zone } from "./format.js";
+import { icon } from "./icons.js";
+
+const GROUPS = {
+  "": { "": "Overview", activity: "Activity" },
+  Work: { jobs: "Jobs", errors: "Errors", queues: "Queues", functions: "Functions", workers: "Workers" },
+  Automation: { schedules: "Schedules", pipelines: "Pipelines", gates: "Gates" },
+};
+// The pages of the access keys 0 to 9.
+const ACCESS_KEYS = "activity,,jobs,schedules,queues,gates,pipelines,workers,errors,functions".split(",");
+const THEME_KEY = "coord-theme";
+
+/** The title of each page by its path. */
+export const TITLES = Object.assign({}, ...Object.values(GROUPS));
+
+const root = document.documentElement;
+const menuButton = document.getElementById("menu-button");
+const showMenu = (isShown) => menuButton.setAttribute("aria-expanded", isShown);
+
+/** Apply the chosen theme, and let the menu of a phone open. */
+export function startShell() {
+  root.dataset.theme = localStorage.getItem(THEME_KEY) ?? "system";
+  menuButton.prepend(icon("menu"));
+  menuButton.onclick = () => showMenu(menuButton.getAttribute("aria-expanded") === "false");
+}
+
+export function drawNav(part) {
+  const item = ([path, title]) =>
+    h(
+      "a",
+      {
+        href: `/${path}`,
+        accesskey: ACCESS_KEYS.includes(path) && ACCESS_KEYS.indexOf(path),
+        "aria-current": path === part && "page",
+      },
+      icon(path || "overview"),
+      title,
+    );
+  const groups = Object.entries(GROUPS).map(([name, pages]) =>
+    h("div", null, name && h("p", null, name), Object.entries(pages).map(item)),
+  );
+  morph(document.getElementById("nav"), h("nav", null, groups));
+  showMenu(false);
+}
+
+/** The link from the page of a single thing to its list. */
+export const backLink = ({ part, name }) =>
+  name && h("a", { class: "back", href: `/${part}` }, icon("left"), TITLES[part]);
+
+export async function drawSettings(drawPage) {
+  const { version } = await getSession();
+  document.getElementById("settings").replaceChildren(
+    setting("Times in", [...new Set([browserZone, "UTC"])], zone, (name) => {
+      chooseZone(name);
+      drawPage();
+    }),
+    setting("Theme", ["system", "light", "dark"], root.dataset.theme, (name) => {
+      root.dataset.theme = name;
+      localStorage.setItem(THEME_KEY, name);
+    }),
+    h("p", null, `coord ${version}`),
+  );
+}
+
+function setting(label, values, chosen, choose) {
+  const options = values.map((value) => h("option", { value, selected: value === chosen }, value));
+  return h("label", null, label, h("select", { onchange: (event) => choose(event.currentTarget.value) }, options));
+}
