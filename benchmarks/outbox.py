@@ -208,7 +208,11 @@ def policies(shop: Shop, seconds: float) -> bool:
     calls = [call for each in commits.values() for call in each]
     faults = Counter({"without a receipt": sum(outbox.find(call) is None for call in calls)})
     for key in commits.keys() | effects.keys():
-        faults.update(outbox_model.faults_of(key, commits[key], effects[key]))
+        faults.update(found := outbox_model.faults_of(key, commits[key], effects[key]))
+        if found.total():
+            numbers = {call: number for number, call in enumerate(commits[key], 1)}
+            seen = [numbers.get(call) for call in effects[key]]
+            click.echo(f"{key}: {dict(+found)}; of {len(numbers)} commits, {seen} took effect")
     counted = f"{len(calls):,} commits of {len(commits)} keys, {len(runs):,} runs"
     click.echo(f"{killed}: {counted}; {dict(faults)}")
     return bool(runs) and not faults.total()

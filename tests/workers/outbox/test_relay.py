@@ -219,6 +219,34 @@ def test_a_full_batch_of_one_key_reaches_the_job_that_waits(kit, db, url, policy
     assert (Relay(outbox, url).run_once(), results(kit)) == (BATCH_ROWS, [0])
 
 
+@pytest.mark.parametrize("first", ["keep", "reject"])
+@pytest.mark.parametrize("second", ["keep", "replace"])
+def test_a_dropped_row_does_not_run_after_a_later_one(kit, db, url, monkeypatch, first, second):
+    def call(policy, order):
+        return ship.options(unique=Unique(key="k", policy=policy), delay=30).call(order)
+
+    commit(db, call("keep", 0)).enqueue()
+    commit(db, call(first, 1))
+    commit(db, call(second, 2))
+    enqueue_many = JobStore.enqueue_many
+
+    async def ending_the_holder_then_failing(store, news):
+        ids = []
+        for new in news:
+            ids += await enqueue_many(store, [new])
+            if new.job.args["order"] == 2:
+                raise MaybeDone("no answer")
+            await store.cancel(ids[-1])
+        return ids
+
+    with monkeypatch.context() as patch:
+        patch.setattr(JobStore, "enqueue_many", ending_the_holder_then_failing)
+        with pytest.raises(MaybeDone):
+            Relay(outbox, url).run_once()
+    assert results(kit) == [2]
+    assert (Relay(outbox, url).run_once(), results(kit)) == (3, [2])
+
+
 def test_a_refused_row_is_kept_and_holds_up_only_its_own_key(kit, db, url, monkeypatch):
     for order, key in enumerate("abab"):
         pending = commit(db, ship.options(order=key).call(order))
