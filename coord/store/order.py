@@ -134,14 +134,15 @@ class OrderedKeys(Generic[K]):
         return taken
 
     def drain(self, count: int) -> Iterator[list[K]]:
-        """Remove all keys, and yield them in ascending order, about `count` at a time."""
+        """Remove all keys, and yield them in ascending order, at most `count` at a time."""
         self.fold()
         chunks, self._chunks, self._greatest = self._chunks[::-1], [], []
         while chunks:
             keys = chunks.pop()
             while chunks and len(keys) < count:
                 keys += chunks.pop()
-            yield keys
+            for at in range(0, len(keys), count):
+                yield keys[at : at + count]
 
     def _replace(self, first: int, last: int, keys: list[K]) -> None:
         """Replace chunks by new ones with the given sorted keys."""

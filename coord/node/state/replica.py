@@ -155,7 +155,8 @@ class Replica:
         store.footprint.follow()
         new = max(store.footprint.changes - self._changes, 0)
         self._changes = store.footprint.changes
-        self._more_to_tidy = store.tidy(_TIDY_ITEMS + 2 * new)
+        with store.meter.pausing(self.applying.pause):  # an index may follow a large delete
+            self._more_to_tidy = store.tidy(_TIDY_ITEMS + 2 * new)
 
     def on_snapshot_saved(self, saved: SnapshotSaved) -> None:
         """Handle the storage's answer about a snapshot of this node."""

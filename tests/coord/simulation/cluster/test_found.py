@@ -39,6 +39,11 @@ def test_seeds_that_found_something_stay_quiet(seed: int) -> None:
     assert run_seed(seed, packs=False, kind="long").failure == ""
 
 
+@pytest.mark.parametrize("seed", [5001577, 5002242])
+def test_a_large_lease_ends_and_an_index_follows_between_heartbeats(seed: int) -> None:
+    assert run_seed(seed, kind="mixed").failure == ""
+
+
 def test_a_leader_that_removed_itself_and_restarted_before_it_knew_is_told() -> None:
     assert run_seed(9201503, kind="long").failure == ""
 
