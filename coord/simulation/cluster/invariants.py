@@ -247,7 +247,11 @@ class RaftChecks:
     def install_done(self, node: int, meta: SnapshotMeta, accepted: bool) -> None:
         """Record that a received snapshot of `node` is durable, or was refused."""
         member = self._members[node]
-        asked = next(a for a in member.pending if isinstance(a, _Install) and a.meta == meta)
+        installs = (a for a in member.pending if isinstance(a, _Install) and a.meta == meta)
+        if (asked := next(installs, None)) is None:
+            if accepted:
+                raise Violation(f"node {node}: installs snapshot {meta.index} without its end")
+            return  # a full disk refuses any chunk, not only the last
         member.pending.remove(asked)
         if not accepted:
             return
