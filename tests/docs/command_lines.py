@@ -1,5 +1,6 @@
 """Finds the `coord` commands in the code blocks of a page, and parses or runs them in-process."""
 
+import contextlib
 import re
 import shlex
 from collections.abc import Callable
@@ -8,6 +9,8 @@ import click
 from click.testing import CliRunner
 
 from coord.cli.main import main
+from coord.cli.recipes.connection import AioConnector
+from coord.recipes.parts.timer import WallTimer
 
 _CODE = re.compile(r"^ *```(\w*)\n((?s:.*?))^ *```$|^\n((?: {4}.*\n)+)", re.MULTILINE)
 _COMMAND = re.compile(
@@ -15,7 +18,7 @@ _COMMAND = re.compile(
     r"""(?=((?:'[^']*'|"[^"]*"|[^\n'"|&<>#)])+))""",
     re.MULTILINE,
 )
-_JOB_ID = re.compile(r"ID|\$JOB|\w+:[0-9a-f]{21}")
+_JOB_ID = re.compile(r"ID|\$JOB|\w+:[0-9a-f]{21}|(\w+:)?[0-9a-f]{16}")  # or of a lease or an error
 _SOME_JOB = "default:5000000000000001a0000"
 
 
@@ -32,7 +35,8 @@ def command_lines(markdown: str) -> list[str]:
 
 def parse(line: str) -> click.Command:
     """Check the subcommands, options, arguments and values of a line; return its command."""
-    words = [word for word in _words(line, _SOME_JOB, _SOME_JOB) if word != "..."]
+    some_id = "1f" if re.search(r"\blease ", line) else _SOME_JOB
+    words = [word for word in _words(line, some_id, _SOME_JOB) if word != "..."]
     command: click.Command | None = main
     while isinstance(command, click.Group) and words and not words[0].startswith("-"):
         _, command, words = command.resolve_command(click.Context(command), words)
@@ -53,10 +57,18 @@ class CommandLines:
     def __init__(self, markdown: str, lines: list[str]) -> None:
         self._markdown = markdown
         self.pending = lines
+        self.stdin = "password\n"
         self.connector: object = None
         """Replaces the connection to COORD_ENDPOINTS."""
         self.work: Callable[[], None] = lambda: None
         """Does what workers would do between two commands."""
+
+    def use_kit(self, kit, monkeypatch) -> None:
+        """Let the commands share the store and the clock of the kit that `kit` returns."""
+        monkeypatch.setattr(WallTimer, "now_unix_ms", lambda _: kit().now_unix_ms)
+        self.connector = AioConnector(
+            lambda *_: contextlib.nullcontext(kit()._world.cluster.client())
+        )
 
     def run(self, before: str = "", job: object = _SOME_JOB) -> str:
         """Run up to the first line with this text, or all; return what they have printed.
@@ -71,7 +83,7 @@ class CommandLines:
             if any(each.name == "yes" for each in parse(line).params):
                 words.append("--yes")  # the reader would answer in a terminal
             result = CliRunner().invoke(
-                main, words, "password\n", catch_exceptions=False, obj=self.connector
+                main, words, self.stdin, catch_exceptions=False, obj=self.connector
             )
             if shown := re.search(rf"{re.escape(line)}\n(coord: .*\n)", self._markdown):
                 assert result.stderr == shown[1]

@@ -1,5 +1,6 @@
 """The application that the examples of the docs presume."""
 
+import os
 import sys
 from types import ModuleType
 from typing import Any
@@ -32,3 +33,13 @@ def shop(monkeypatch) -> Any:
     for name in ("shop", "shop.jobs", "shop.mail", "shop.reports"):
         monkeypatch.setitem(sys.modules, name, module)
     return module
+
+
+@pytest.fixture
+def isolated(tmp_path, monkeypatch) -> None:
+    """Keep commands away from the files, the settings and the embedded store of the user."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))  # -A adds the current folder
+    for variable in [each for each in os.environ if each.startswith("COORD_")]:
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv("COORD_ENDPOINTS", "required")

@@ -1,10 +1,10 @@
 """Every `coord` line in a code block is parsed, and those of the guides run, unless excused here.
 
 The tests supply the jobs and files that a page presumes; the last one gets all other pages.
+The command reference is not a sequence, and has test_command_examples.py.
 """
 
 import contextlib
-import os
 import re
 import sys
 from collections.abc import Iterator
@@ -13,8 +13,6 @@ from pathlib import Path
 import click
 import pytest
 
-from coord.cli.recipes.connection import AioConnector
-from coord.recipes.parts.timer import WallTimer
 from coord.testing import started_cluster
 from coord.workers import App, Flow, State
 from tests.docs.command_lines import CommandLines, command_lines, parse
@@ -22,12 +20,14 @@ from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets
 from tests.docs.stubs import steps
 
+pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
-    r"^docs/commands/": "examples from --help, not a sequence; tests/coord/cli runs the commands",
     r"^docs/operations.md": "tests/integration/test_operations.py runs its scripts",
     r"^deploy/": "it needs Kubernetes",
-    r"^benchmarks/": "it is a measurement",
+    r"^benchmarks/|^docs/commands/bench": "it is a measurement",
     r": (serve|up|console|gateway|worker start)\b": "it runs until it is stopped",
+    r"^docs/commands/.*( follow |--follow|--watch|--count 0|--console|keep-alive \w)": "the same",
+    r"^docs/commands/.*: (watch|top$|service register)": "the same",
     r"://|--host |--endpoints|^docs/tls.md: member": "it names, or is sent to, another machine",
     r"[ =]/": "it uses files outside the current folder",
 }
@@ -44,22 +44,12 @@ def runnable(name: str) -> list[str]:
     return [each for each in LINES[name] if not re.search("|".join(ONLY_PARSED), f"{name}: {each}")]
 
 
-UNCLAIMED = {name for name in LINES if runnable(name)}
+UNCLAIMED = {name for name in LINES if runnable(name) and not name.startswith("docs/commands/")}
 
 
 def runs(*names: str) -> pytest.MarkDecorator:
     UNCLAIMED.difference_update(names)
     return pytest.mark.parametrize("name", names)
-
-
-@pytest.fixture(autouse=True)
-def isolated(tmp_path, monkeypatch) -> None:
-    """Keep commands away from the files, the settings and the embedded store of the user."""
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", list(sys.path))  # -A adds the current folder
-    for variable in [each for each in os.environ if each.startswith("COORD_")]:
-        monkeypatch.delenv(variable)
-    monkeypatch.setenv("COORD_ENDPOINTS", "required")
 
 
 @pytest.fixture
@@ -82,11 +72,8 @@ def page(name, lines, shop, tmp_path, monkeypatch) -> Iterator[Snippets]:
         monkeypatch.setitem(sys.modules, "page", snippets.module)
         snippets.given(app=shop.app)
         snippets.enter_kit()
-        monkeypatch.setattr(WallTimer, "now_unix_ms", lambda _: snippets.kit.now_unix_ms)
         lines.work = work
-        lines.connector = AioConnector(
-            lambda *_: contextlib.nullcontext(snippets.kit._world.cluster.client())
-        )
+        lines.use_kit(lambda: snippets.kit, monkeypatch)
         yield snippets
 
 

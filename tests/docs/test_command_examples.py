@@ -1,0 +1,286 @@
+"""Each example of the command reference runs by itself, after what it presumes has been set up."""
+
+import os
+import re
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.simulation.chaos.node_fleet import started_fleet
+from coord.testing import started_cluster
+from coord.testing.local_cluster import stop, wait_for
+from coord.workers import Flow, Kit, LifecycleEvent, Pipeline, Stage, Unique, listed
+from tests.docs.command_lines import CommandLines
+from tests.docs.pages import ROOT
+from tests.docs.stubs import job, steps
+from tests.docs.test_command_lines import LINES, runnable
+
+pytestmark = [pytest.mark.usefixtures("isolated"), pytest.mark.integration]
+UNCLAIMED = dict.fromkeys(
+    line for name in LINES if name.startswith("docs/commands/") for line in runnable(name)
+)
+NIGHTLY = """
+name: nightly
+stages:
+- {name: load, jobs: [{name: publish}]}
+- {name: parse, jobs: [{name: %s}], after: [load]}
+- {name: release, jobs: [{name: publish}], after: [parse], gate: {type: signal, name: release}}
+"""
+
+
+def claim(pattern):
+    """Return the examples that start like this, and that no earlier test runs."""
+    found = [line for line in UNCLAIMED if re.match(pattern, line)]
+    assert found, pattern
+    for line in found:
+        del UNCLAIMED[line]
+    return found
+
+
+def examples(pattern):
+    return pytest.mark.parametrize("line", claim(pattern))
+
+
+class Shell(CommandLines):
+    """Runs commands, each of which must succeed; `job` stands for the ids in them."""
+
+    def __call__(self, *lines, job=""):
+        self.pending = list(lines)
+        return self.run(job=job).strip()
+
+
+@pytest.fixture
+def shell(tmp_path, monkeypatch):
+    for program in ("sendmail", "make", "build-index"):
+        Path(program).write_text("#!/bin/sh\n")
+        Path(program).chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    return Shell("", [])
+
+
+@pytest.fixture
+def kit(shop, shell, monkeypatch):
+    shop.broken = shop.app.job(name="broken", queue="mail", max_attempts=1)(lambda: 1 / 0)
+    job(shop.app, "sweep", lambda: None)
+    job(shop.app, "resize", lambda path, widths: None)
+    Path("nightly.yaml").write_text(NIGHTLY % "publish")
+    with Kit(shop.app, check_flows=False) as entered:
+        shell.use_kit(lambda: entered, monkeypatch)
+        shell.work = entered.run
+        yield entered
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with started_cluster(tmp_path_factory.mktemp("cluster"), nodes=1) as started:
+        yield started
+
+
+@pytest.fixture
+def member(cluster, monkeypatch):
+    monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
+    monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
+    for user in ("root", "worker"):
+        Path(f"{user}.password").write_text("password")
+
+
+@examples("job (answer|find|history|redo|resolve|signal|state|stream)")
+def test_on_a_durable_function(line, kit, shop, shell):
+    carrier = ["DHL"]
+
+    @shop.app.job(unique=Unique(key="{order}"))
+    def fulfil(flow: Flow, order: int) -> None:
+        flow.step(steps(ship=None)["ship"], carrier[0])
+        flow.set_state("stage", "shipped")
+        flow.wait("approved")
+
+    handle = fulfil.enqueue(17)
+    kit.run()
+    if "resolve" in line:
+        carrier[0] = "UPS"
+    if "resolve" in line or "stream" in line:
+        handle.signal("approved")
+    shell("job find fulfil 17" if "$(" in line else "version", line, job=handle.id)
+
+
+@examples("job (retry|delete|logs)|queue (replay|dead|purge)|errors")
+def test_on_a_dead_job(line, kit, shop, shell):
+    dead = shop.broken.enqueue().id
+    (kind,) = set(re.findall(r"mail:[0-9a-f]{16}\b", shell("errors -w json")))
+    shell(line, job=kind if line.startswith("errors") else dead)
+
+
+@examples("job wait")
+def test_on_a_job_that_ends(line, kit, shell):
+    shell.work = lambda: kit.advance(minutes=2)
+    shell.stdin = shell("job submit send to=ann")
+    shell("schedule set report --cron @daily --job send to=ann")
+    shell(*re.findall(r"\$\(coord (.*)\)", line), line, job=shell.stdin)
+
+
+@examples("job|queue|limit|quota|activity|pipeline explain")
+def test_on_a_waiting_job(line, kit, shell):
+    submit = "job submit send to=ann --queue mail"
+    shell("limit set queue.mail --rate 1 --per 3600", submit)
+    shell(line, job=shell(f"{submit} --delay 60" if "wake" in line else submit))
+
+
+@examples("pipeline")
+def test_on_a_pipeline(line, kit, shop, shell, monkeypatch):
+    shop.nightly = Pipeline("nightly", (Stage("load", listed(shop.publish.call())),))
+    monkeypatch.setitem(sys.modules, "reports", shop)
+    if "retry" in line or "remove" in line:
+        Path("nightly.yaml").write_text(NIGHTLY % "broken")
+    started = shell("pipeline start nightly.yaml")
+    if "wait" in line:
+        shell("pipeline signal ID release", job=started)
+    shell(line, job=started)
+
+
+@examples("schedule")
+def test_on_a_schedule(line, kit, shop, shell):
+    kit.advance(days=331)  # past the days that the examples name
+    for hour in range(4):
+        shell(f"schedule set report --cron '0 {hour} * * *' --job send to=ann")
+    shop.app.schedule("nightly", "@daily", shop.publish.call(), params={"region": "eu"})
+    if "--cancel" in line:
+        shell("queue pause default", "schedule backfill nightly --from 2026-11-01")
+    shell(line)
+
+
+@examples("gate")
+def test_on_a_gate(line, kit, shell):
+    shell("gate set release --queue deploy --signal tested")
+    if "wait" in line:
+        shell("gate signal release tested")
+    shell(line)
+
+
+@examples("apply|diff|export")
+def test_on_a_source(line, kit, shell, monkeypatch):
+    Path("shop.yaml").write_text("source: shop\nlimits: {bank: {concurrency: 2}}")
+    Path("shop").mkdir()
+    Path("shop/jobs.py").write_text(
+        "from coord.workers import App, Limit\napp = App(endpoints='ipc://unused')\n"
+        "app.limits.set('post', Limit(concurrency=1))"
+    )
+    monkeypatch.delitem(sys.modules, "shop")
+    monkeypatch.delitem(sys.modules, "shop.jobs")
+    shell(*["apply shop.yaml"] * line.startswith("export"), line)
+    if "-A" in line:
+        sys.modules["shop.jobs"].app.close()
+
+
+@examples("subscription")
+def test_on_a_subscription(line, shop, shell, request):
+    @shop.app.on_event("job.dead")
+    def page_on_call(event: LifecycleEvent) -> None: ...
+
+    request.getfixturevalue("kit")
+    assert "page_on_call" in shell(line)
+
+
+@examples("items|config|service|progress|celery")
+def test_on_recipes(line, kit, shell):
+    shell("config set search rate 1", "items put mail a")
+    if "gate" in line:
+        shell("items gate mail --signal")
+    shell(line)
+
+
+@examples("cert")
+def test_on_certificates(line, shell):
+    shell(*dict.fromkeys(("cert init", "cert issue n1 --host localhost", line)))
+
+
+@examples("role|user")
+def test_on_roles_and_users(line, member, shell):
+    for kind in ("user", "role"):
+        for name in {each.split()[0] for each in shell(f"{kind} list").splitlines()}:
+            if (kind, name) != ("role", "root"):
+                shell(f"{kind} remove {name}")
+    if not line.startswith("role add"):
+        shell(*(f"role add {name}" for name in ("reader", "viewer", "operator", "worker")))
+        shell("role grant reader read --prefix config/", "role grant reader read config/colour")
+    if " add " not in line:
+        shell("user add ann --role operator")
+    shell(line)
+
+
+@examples("auth")
+def test_on_log_ins(line, member, shell, tmp_path, monkeypatch):
+    with started_cluster(tmp_path, nodes=1) as own:
+        monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
+        shell("user add root --role root")
+        if "--user" in line:
+            monkeypatch.setenv("COORD_PASSWORD_FILE", "root.password")
+        shell(*["auth enable --user root"] * ("disable" in line), line)
+
+
+@examples("compact")
+def test_on_a_long_history(line, shell, tmp_path, monkeypatch):
+    with started_cluster(tmp_path, nodes=1) as own, coord.connect(own.endpoints) as client:
+        monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
+        for _ in range(1200):
+            client.put("greeting", "hello")
+        shell(line)
+
+
+@examples("get|put|del|lock|elect|lease|txn|snapshot|status|doctor|top|version|--help|member list")
+def test_on_keys(line, member, shell):
+    shell(*["put greeting hello"] * 4, "snapshot save backup.snap")
+    text = (ROOT / "docs/commands/txn.md").read_text()
+    shell.stdin = textwrap.dedent(re.search(r"<<'END'\n(.*?) +END", text, re.DOTALL)[1])
+    shell(line, job=shell("lease grant 30").split()[1])
+
+
+@examples("member|transfer-leader")
+def test_on_members(line, shell, tmp_path, monkeypatch):
+    with started_fleet(tmp_path, "n1", "n2", "n3") as fleet:
+        if "promote" in line:
+            fleet.join("n4", "n1", "--learner")
+            with coord.connect(fleet.client("n4"), timeout_ms=60_000) as client:
+                client.get("greeting")
+        if "replace" in line:
+            fleet.kill("n2")
+        monkeypatch.setenv("COORD_ENDPOINTS", fleet.endpoints())
+        shell(line)
+
+
+@pytest.mark.parametrize("lines", [claim("embedded status") + claim("embedded")])
+def test_on_the_embedded_store(lines, shell, tmp_path, monkeypatch):
+    monkeypatch.delenv("COORD_ENDPOINTS")
+    monkeypatch.setenv("COORD_HOME", str(tmp_path))
+    shell("put greeting hello", *lines)
+
+
+@pytest.mark.parametrize("lines", [claim("demo")])
+def test_the_demo_in_the_order_of_its_page(lines, shell):
+    shell(lines[0])
+    Path("poems/python.txt").write_text("asyncio has an event loop")
+    shell(*lines[1:])
+
+
+@pytest.mark.parametrize(
+    "lines", [claim("worker (list|show)") + claim("worker drain"), claim("worker")]
+)
+def test_on_a_worker(lines, member, shell):
+    Path("idle.py").write_text(
+        "from coord.workers import App\napp = App()\napp.job(name='rest')(lambda: 0)"
+    )
+    start = ["worker", "start", "-A", "idle:app", "-c1", "--name", "box-4711"]
+    worker = subprocess.Popen([sys.executable, "-m", "coord.cli", *start])
+    try:
+        wait_for(lambda: "box-4711" in shell("worker list"), 60, lambda: "no worker")
+        shell(*lines)
+        assert worker.wait(60) == 0
+    finally:
+        stop(worker)
+
+
+def test_every_example_has_a_test():
+    assert list(UNCLAIMED) == []
