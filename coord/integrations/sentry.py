@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 import sentry_sdk
 from sentry_sdk.crons import capture_checkin
-from sentry_sdk.utils import event_from_exception
+from sentry_sdk.utils import current_stacktrace, event_from_exception
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.app.call import Call
@@ -36,6 +36,7 @@ _CRON_FIELDS = 5
 _SLUG_CHARS_MAX = 50
 _WAITS_SUMMED = 100  # of a job's backoff; later ones count as the longest
 _IS_VERSION_2 = sentry_sdk.VERSION.startswith("2.")
+_WITHOUT_ATTACHED_STACK = ("type", "exception", "stacktrace", "threads")
 # Their frames pass arguments and results along.
 _PLUMBING = ("coord.", "asgiref.", "asyncio.", "concurrent.", "contextlib.", "django.dispatch.")
 
@@ -191,6 +192,12 @@ def _span(job_id: JobId, job: Job) -> AbstractContextManager[Any]:
 
 
 def _without_plumbing_variables(event: dict[str, Any], hint: object) -> dict[str, Any]:
+    options = sentry_sdk.get_client().options
+    if options["attach_stacktrace"] and event.keys().isdisjoint(_WITHOUT_ATTACHED_STACK):
+        # The SDK would attach it after all processors, with the variables of every frame.
+        names = ("max_value_length", "include_local_variables")[: 2 if _IS_VERSION_2 else 1]
+        stack = current_stacktrace(**{name: options[name] for name in names})
+        event["threads"] = {"values": [{"stacktrace": stack, "crashed": False, "current": True}]}
     for part in ("exception", "threads"):
         for each in event.get(part, {}).get("values", ()):
             for frame in (each.get("stacktrace") or {}).get("frames", ()):

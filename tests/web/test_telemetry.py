@@ -284,6 +284,23 @@ def test_an_event_is_in_the_trace_of_its_request_and_has_no_argument(sent, is_as
     assert secret not in json.dumps(event)
 
 
+def test_the_stack_of_a_message_has_no_argument(sent):
+    sentry_sdk.get_client().options["attach_stacktrace"] = True
+    app, secret = App(hooks=[Sentry()]), uuid.uuid4().hex
+
+    @app.job
+    def register(password):
+        del password
+        sentry_sdk.capture_message("slow")
+
+    with Kit(app):
+        register.enqueue(secret).result()
+    (event,) = sent("event")
+    frames = event["threads"]["values"][0]["stacktrace"]["frames"]
+    assert "register" in [frame["function"] for frame in frames]
+    assert secret not in json.dumps([each for each in frames if each["module"] != __name__])
+
+
 def lines(path):
     *complete, _still_being_written = (path.read_text() if path.exists() else "").split("\n")
     return [json.loads(line) for line in complete]
