@@ -266,7 +266,7 @@ class PipelineStore:
     def spec(self, pipeline: str) -> Pipeline:
         """Return the definition of a pipeline, without jobs stored in pages."""
     def list(
-        self, *, ended: bool = ..., limit: int = ..., after: str = ...
+        self, *, ended: bool = ..., limit: int = ..., after: str = ..., newest_first: bool = ...
     ) -> builtins.list[tuple[str, Run]]:
         """Return the ids and progress of pipelines, oldest first."""
     def wait(

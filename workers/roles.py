@@ -16,8 +16,10 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.durable import UNDO
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.functions import last_functions_key
-from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.keys import KeyLayout, unique_of
 from coord.workers.jobs.names import PIPELINE_GROUPS, check_name
+from coord.workers.jobs.order import FAN_OUT_KEYS
+from coord.workers.jobs.signals import ISOLATED_START
 from coord.workers.jobs.transitions import queue_limit
 from coord.workers.reconcile.kind import record_key
 from coord.workers.schedules.keys import ScheduleKeys
@@ -45,21 +47,26 @@ def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     return _granting("read", places)
 
 
-def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
+def enqueuer(
+    space: bytes, queues: Sequence[str] = (), *, isolated: bool = False
+) -> tuple[Permission, ...]:
     """May enqueue and cancel jobs, start pipelines, and wait for results.
 
     With queues, only for jobs of those queues, and without pipelines. Without queues, the role also
     has the permissions to pause a queue.
+
+    An isolated role can only use the unique keys, order keys and groups that belong to its queues.
     """
+    if isolated and not queues:
+        raise error_from(ErrorCode.INVALID_OPTION, "an isolated role needs queues")
     at, reading = KeyLayout(space), viewer(space, queues)
     if not queues:
         for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
         return reading + _granting("write", [*for_jobs, at.queues, at.limits, at.pipelines])
-    # These patterns match only sequenced puts: the role can append entries, and change none.
-    appending = (_matching(at.activity, b""), _matching(at.order_limits, b"*/line/"))
-    writing = (each for name in dict.fromkeys(queues) for each in _enqueuing(at, name))
-    shared = _granting("write", [at.outbox_marks])  # by unique key, and deleted as ranges
-    return (*reading, *appending, *shared, *writing)
+    writing = [_matching(at.activity, b"")]  # only sequenced puts: it appends, and changes nothing
+    for name in queues:
+        writing += [*_enqueuing(at, name), *_naming(at, name, isolated=isolated)]
+    return (*reading, *dict.fromkeys(writing))
 
 
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -118,15 +125,30 @@ def _enqueuing(at: KeyLayout, name: str) -> Iterator[Permission]:
     places = [queue.ready, queue.later, queue.parked, queue.done, queue.wanted, queue.left_jobs]
     by_id = (*_requests(at), at.log_pieces, at.events, at.waiting(limit), at.admitted(limit))
     yield from _granting("write", [*places, _errors(at, name), *(each + start for each in by_id)])
-    job = start + b"*"
-    for index in (at.uniques, at.outbox, at.starts + start):
-        yield _matching(index, b"*/" + job)
-    for index in (at.due, at.debounce_limits, at.order_limits):
-        yield _matching(index, b"*/*/" + job)
-    # The groups of pipelines and durable functions hold the input of jobs in other queues.
-    reserved = (at.groups + each.encode() for each in ("@", PIPELINE_GROUPS))
-    for low, high in _ranges_without(at.groups, reserved):
-        yield permission("write", low, range_end=high, pattern=at.groups + b"*/*/" + job)
+    yield _matching(at.outbox, b"*/" + start + b"*")
+    yield _matching(at.due, b"*/*/" + start + b"*")
+    yield _matching(at.groups, b"*/open/" + start + b"*", "read")  # tested when a job is cancelled
+
+
+def _naming(at: KeyLayout, name: str, *, isolated: bool) -> Iterator[Permission]:
+    """Yield the permissions to give the jobs of one queue unique keys, order keys and groups."""
+    start = _id_start(name)
+    job, own = start + b"*", start if isolated else b""
+    # Each index, its entries, and the names that schedules, pipelines and durable functions use.
+    indexes = (
+        (at.uniques, b"*/" + job, [unique_of("")]),
+        (at.debounce_limits, b"*/*/" + job, []),
+        (at.order_limits, b"*/*/" + job, [FAN_OUT_KEYS]),
+        (at.order_limits, b"*/line/", [FAN_OUT_KEYS]),  # only sequenced puts
+        (at.groups, b"*/*/" + job, ["@", PIPELINE_GROUPS]),
+    )
+    for index, entry, reserved in indexes:
+        closed = [] if isolated else [index + each.encode() for each in reserved]
+        for low, high in _ranges_without(index + own, closed):
+            yield permission("write", low, range_end=high, pattern=index + entry)
+    yield permission("write", at.outbox_marks + own, prefix=True)  # they are deleted as ranges
+    kind = ISOLATED_START.encode() if isolated else b""
+    yield _matching(at.starts + start, b"*/" + start + kind + b"*")
 
 
 def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
@@ -157,8 +179,8 @@ def _granting(access: str, prefixes: Iterable[bytes]) -> tuple[Permission, ...]:
     return tuple(permission(access, each, prefix=True) for each in prefixes)
 
 
-def _matching(prefix: bytes, rest: bytes) -> Permission:
-    return permission("write", prefix, prefix=True, pattern=prefix + rest)
+def _matching(prefix: bytes, rest: bytes, access: str = "write") -> Permission:
+    return permission(access, prefix, prefix=True, pattern=prefix + rest)
 
 
 def _ranges_without(prefix: bytes, closed: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:

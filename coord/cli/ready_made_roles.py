@@ -17,7 +17,7 @@ def kinds() -> tuple[str, ...]:
 
 
 def permissions_of(
-    kind: str, space: bytes, queues: Sequence[str], schedules: Sequence[str] = ()
+    kind: str, space: bytes, queues: Sequence[str], **limits: object
 ) -> tuple[Permission, ...]:
     """Return the permissions of a kind of role in one job space.
 
@@ -25,12 +25,12 @@ def permissions_of(
         kind: one of `kinds`.
         space: prefix of the job space.
         queues: limit the role to these queues, if any.
-        schedules: limit an operator to these schedules, if any.
+        limits: further restrictions that this kind knows; empty ones are left out.
 
     Raises:
         Misuse: this kind of role cannot be limited to queues.
     """
     (found,) = entry_points(group=GROUP, name=kind)
-    limits = {"schedules": schedules} if schedules else {}
-    allowed: tuple[Permission, ...] = found.load()(space, queues, **limits)
+    given = {name: value for name, value in limits.items() if value}
+    allowed: tuple[Permission, ...] = found.load()(space, queues, **given)
     return allowed

@@ -53,6 +53,10 @@ def role() -> None:
     help="With viewer, enqueuer or signaller: only this queue. May be repeated."
 )  # fmt: skip
 @click.option(
+    "--isolated", is_flag=True,
+    help="With enqueuer and --queue: only the unique keys, order keys and groups of those queues."
+)  # fmt: skip
+@click.option(
     "--schedule", "schedules", multiple=True, metavar="NAME",
     help="With operator: change only this schedule, or all like 'push-*'. May be repeated."
 )  # fmt: skip
@@ -70,6 +74,7 @@ def add(
     queues: tuple[str, ...],
     replace: bool,
     schedules: tuple[str, ...] = (),
+    isolated: bool = False,
 ) -> None:
     """Create the role NAME, without permissions or with those of a ready-made role (--like).
 
@@ -83,7 +88,7 @@ def add(
     \b
     Example:
         coord role add shop-worker --like worker --space shop/
-        coord role add mailer --like enqueuer --queue mail
+        coord role add mailer --like enqueuer --queue mail --isolated
         coord role add marketing --like operator --schedule 'push-*'
         coord role add reader
     """
@@ -91,10 +96,17 @@ def add(
         raise click.UsageError("--space and --queue need --like")
     if schedules and like != "operator":
         raise click.UsageError("--schedule needs --like operator")
+    can_isolate = like == "enqueuer" and bool(queues)
+    if isolated and not can_isolate:
+        raise click.UsageError("--isolated needs --like enqueuer and --queue")
     space = space or SPACE_DEFAULT
-    given = _ready_made(like, space, queues, schedules) if like is not None else ()
+    limits = {"schedules": schedules, "isolated": isolated}
+    given = _ready_made(like, space, queues, **limits) if like is not None else ()
     client.auth.add_role(name, given, replace=replace)
     click.echo(f"Role {name} {'set' if replace else 'created'}")
+    if can_isolate and not isolated:
+        hint = "the role can take the unique keys, order keys and groups of other queues"
+        click.echo(f"coord: {hint}; --isolated prevents that", err=True)
     if like is not None and not space.endswith(b"/"):
         hint = f"the keys of this job space begin with {readable(space + b'queue/')!r}"
         click.echo(f"coord: {hint}; is this the application's space?", err=True)
@@ -217,13 +229,13 @@ def revoke(client: coord.Client, name: str, key: bytes, **keys: Any) -> None:
 
 
 def _ready_made(
-    like: str, space: bytes, queues: Sequence[str], schedules: Sequence[str]
+    like: str, space: bytes, queues: Sequence[str], **limits: object
 ) -> tuple[Permission, ...]:
     if like not in (known := kinds()):
         near = difflib.get_close_matches(like, known)
         hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
         raise click.UsageError(f"no ready-made role {like!r}; {hint}", click.get_current_context())
-    return permissions_of(like, space, queues, schedules)
+    return permissions_of(like, space, queues, **limits)
 
 
 def _print_table(found: Iterable[RoleInfo]) -> None:

@@ -34,12 +34,14 @@ OWN, OTHER = f"mail:{ITEM}", f"mail2:{ITEM}"
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     queues = ["mail", "slow"]
     given = (*roles.enqueuer(SPACE, queues), *roles.signaller(SPACE, queues), SMTP)
+    isolated = (*roles.enqueuer(SPACE, queues, isolated=True), *roles.signaller(SPACE, queues))
+    users = {"web": given, "isolated": isolated, "ann": ()}
     with started_cluster(tmp_path_factory.mktemp("roles"), nodes=1) as cluster:
         with App(cluster.endpoints) as app:
             app.limits.set("queue.slow", Rule(concurrency=1))
         with coord.connect(cluster.endpoints) as client:
             client.put("coord/subscription/job.cancelled/alert")
-            request = users_on(0, *user_ops("web", "web", *given), *user_ops("ann", "ann"))
+            request = users_on(0, *(op for it in users for op in user_ops(it, it, *users[it])))
             assert client.txn(request.compare, request.success).succeeded
         yield cluster.endpoints
 
@@ -74,12 +76,62 @@ def test_it_enqueues_and_cancels_with_every_index_and_handlers_are_told(endpoint
     assert json.loads(events[-1].value)["subject"] == handle.id
 
 
-@pytest.mark.parametrize("unique", ["", "a" * 32])
-def test_it_enqueues_a_row_of_an_outbox_once(endpoints, unique):
+@pytest.mark.parametrize(
+    ("shared", "own"),
+    [
+        *(
+            ({"unique": Unique(**how)}, {"unique": Unique(**how, per_queue=True)})
+            for how in (
+                {"key": "c", "policy": "keep"},
+                {"key": "d", "policy": "replace", "scope": "queue", "window": 60},
+                {"key": "e", "policy": "debounce", "per_run": True},
+            )
+        ),
+        ({"order": "account.8"}, {"order": "mail:account.8"}),
+        ({"order": "mail2:account.8"}, {"order": "mail:a/b"}),
+        ({"group": "payouts"}, {"group": "mail:news"}),
+    ],
+)
+def test_an_isolated_role_uses_only_the_names_of_its_queues(endpoints, shared, own):
+    with App(endpoints, user="isolated", password="isolated") as app:
+        send = app.job(name="send", queue="mail")(lambda: None)
+        for delay in (0, 60):
+            with pytest.raises(Refused, match="permission denied"):
+                send.options(**shared, delay=delay).enqueue()
+        first, second = (send.options(**own).enqueue() for _ in range(2))
+        stands_alone = first.id == second.id or first.status().state is State.CANCELLED
+        assert stands_alone == ("unique" in own)
+        with App(endpoints, user="root", password=ROOT_PASSWORD) as root:
+            (other,) = root.enqueue_many([send.options(**own, queue="mail2").call()])
+        assert other.id.queue == "mail2"
+        assert second.cancel() is State.CANCELLED
+
+
+def test_an_isolated_role_cannot_have_workers_use_shared_names_for_it(endpoints):
+    with App(endpoints, user="isolated", password="isolated") as app:
+
+        @app.job(queue="mail", unique=Unique(per_queue=True))
+        def digest(flow: Flow) -> None: ...
+
+        first, second = (app.signal_or_start(digest.call(), "note") for _ in range(2))
+        assert first.id == second.id == digest.find().id
+        with pytest.raises(Refused, match="log/start/"):  # a worker might start it later
+            app.signal_or_start(digest.options(order="account.9").call(), "note")
+        mark = Row("2" * 32, 1, NewJob("mail", Job("send", unique="b" * 32), 4, WhenTaken.REPLACE))
+        with pytest.raises(Refused, match="outbox/ahead/"):
+            app.wait(shorten_receipts(app.wait(app.store()), [(mark, first.id)], 60_000))
+
+
+@pytest.mark.parametrize(
+    ("user", "unique"), [("web", ""), ("web", "a" * 32), ("isolated", "mail:" + "c" * 32)]
+)
+def test_it_enqueues_a_row_of_an_outbox_once(endpoints, user, unique):
     row = Row(
-        unique or "1" * 32, 1, NewJob("mail", Job("send", unique=unique), 4, WhenTaken.REPLACE)
+        unique[-32:] or "1" * 32,
+        1,
+        NewJob("mail", Job("send", unique=unique), 4, WhenTaken.REPLACE),
     )
-    with App(endpoints, user="web", password="web") as app:
+    with App(endpoints, user=user, password=user) as app:
         store = app.wait(app.store())
         first, second = (
             app.wait(enqueue_rows(store, [row], is_ahead=True))[row.id] for _ in range(2)
@@ -125,6 +177,7 @@ READ_ONLY = (
     f"unique/h/{OTHER}", f"unique/mail:/{OTHER}", f"outbox/1/{OTHER}", "limit/@order.k/line/01",
     f"limit/@order.k/waiting/{OTHER}", "limit/queue.mail/rule", "subscription/job.dead/h",
     f"flow/{OWN}/record/r", f"awaited/{OWN}", f"log/start/{OWN}/mail2:h", "queue/mail/shut/pause",
+    f"unique/schedule.nightly/{OWN}", "limit/@order.@fan_out.2.0/line/",
 )  # fmt: skip
 
 
@@ -155,6 +208,9 @@ def test_commands_grant_show_revoke_and_replace(endpoints):
     assert "(prefix a/) matching a/*/x" in role("show ann")
     role("revoke ann --prefix a/ --pattern a/*/x")
     assert role("show ann").count("prefix a/") == 1
+    assert "--isolated prevents" in role("add ann --like enqueuer --queue mail --replace")
+    assert role("add ann --like enqueuer --queue mail --isolated --replace") == "Role ann set\n"
+    assert "prefix coord/unique/mail:)" in role("show ann")
     role("add ann --like viewer --queue mail --replace")
     assert "prefix a/" not in role("show ann")
     assert "prefix coord/queue/mail/" in role("show ann")

@@ -7,7 +7,10 @@ from coord.errors import Misuse
 from coord.workers import App, Flow, Kit, Pipeline, Stage, Unique, listed
 from coord.workers.jobs.durable import FlowKeys, SentSignal, Start
 from coord.workers.jobs.events import EventType, LifecycleEvent
+from coord.workers.jobs.headers import RUN
+from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import Job, encode_job
+from coord.workers.jobs.run_info import inherit_run, is_shared_by_runs
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
 
@@ -91,3 +94,29 @@ def test_under_a_queue_only_cancellations_of_its_jobs_are_events(kit):
         kit.client.put(app.places.events + b"mail:", event, sequence=True)
     kit.run()
     assert ran == ["mail:1"]
+
+
+def test_a_job_does_not_get_a_key_or_a_group_by_naming_them():
+    app, item = App(), "5" + "0" * 20
+
+    @app.job(queue="pay", unique=Unique(), group="payouts", max_attempts=1)
+    def payout(flow: Flow) -> None:
+        raise ValueError
+
+    with Kit(app) as kit:
+        client, forged = app.wait(app.store()).client, payout.call().new_job(0).job
+        app.wait(client.put(f"coord/queue/pay/ready/{item}", encode_job(forged)))
+        assert app.handle(f"pay:{item}").wait().state is State.DEAD
+        assert payout.find() is None
+        assert not app.wait(client.get("coord/group/payouts/", prefix=True)).kvs
+        assert (real := payout.enqueue()).wait().state is State.DEAD
+        assert payout.find().id == real.id
+        assert kit.counts()[State.DEAD] == 2
+
+
+def test_a_key_per_run_still_belongs_to_its_queue():
+    child = send.options(unique=Unique(per_queue=True, per_run=True)).call().new_job(0).job
+    first, second = (inherit_run(Job("load", headers={RUN: run}), child) for run in "12")
+    assert first.unique != second.unique
+    assert not shared_name("mail", first)
+    assert not is_shared_by_runs(first)

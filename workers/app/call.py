@@ -98,7 +98,7 @@ def unique_hash(
     if codecs is not None:
         key = codecs.fingerprint(key)
     within = {"job": name, "queue": queue, "space": ""}[unique.scope]
-    prefix = PER_RUN if unique.per_run else ""
+    prefix = (f"{queue}:" if unique.per_queue else "") + (PER_RUN if unique.per_run else "")
     scoped = f"{unique.scope}:{within}".encode() + b"\0" + key
     return prefix + hashlib.sha256(scoped).hexdigest()[:HASH_CHARS]
 

@@ -8,5 +8,6 @@ enqueue, debounce, spawns       creating jobs
 lookup, listing, search, waits  reading jobs, and waiting for their end
 cancellation, wakeup, purge     changing and removing jobs
 quota, quota_usage, quota_guard how much a queue may hold, and how a producer keeps to that
+isolation                       the keys and groups that belong to one queue
 features, functions             what the living workers support, for rolling upgrades
 """

@@ -15,7 +15,7 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.headers import check_headers
 from coord.workers.jobs.job import Backoff, Job
 from coord.workers.jobs.limit_names import check_limit
-from coord.workers.jobs.names import check_group, check_name
+from coord.workers.jobs.names import check_group, check_scoped_name
 
 YEAR_MS = 366 * 86_400_000
 TIME_MS_MAX = 10 * YEAR_MS  # maximum for waits and for how long endings are stored
@@ -119,7 +119,7 @@ def check_job(job: Job, own_limit: str = "") -> None:
             check_whole(f"job.{name}", getattr(job, name), least, most)
     check_backoff(job.backoff)
     if job.unique:
-        check_name("unique key", job.unique)
+        check_scoped_name("unique key", job.unique)
     if job.group != "":
         check_group(job.group)
     if job.tags != ():

@@ -257,10 +257,16 @@ class FlowKeys:
         if is_forwarding:
             steps.append(ops.put(self.places.forwards_of(job.unique) + self.id.encode()))
         if job.unique and (is_dead or is_kept):
-            steps.append(ops.put(self.holder(job.unique), self.id, lease=0 if is_dead else lease))
+            steps.append(self._record_holder(job.unique, 0 if is_dead else lease))
         elif job.unique:
             steps.append(ops.delete(self.holder(job.unique)))
         return steps
+
+    def _record_holder(self, unique: str, lease: int) -> TxnOp:
+        # Whoever may write a queue can name any key in a job. Only an entry shows that it had it.
+        holder, entry = self.holder(unique), self.places.unique(unique) + self.id.encode()
+        recording = [ops.put(holder, self.id, lease=lease)]
+        return ops.txn([ops.missing(entry), ops.missing(holder)], [], recording)
 
     def only_signals(self, names: Sequence[str]) -> list[Compare]:
         """Return the conditions that it has no signals but of these names."""

@@ -38,6 +38,13 @@ def check_name(what: str, name: object) -> str:
     return name
 
 
+def check_scoped_name(what: str, name: object) -> str:
+    """Like `check_name`, but the name may follow a queue and a colon; see `isolation`."""
+    if isinstance(name, str) and all(map(is_name, name.split(":", 1))):
+        return name
+    return check_name(what, name)
+
+
 def check_group(group: object) -> str:
     """Return `group` if it is valid for a job; "" for no group.
 
@@ -49,4 +56,4 @@ def check_group(group: object) -> str:
             f"group {group!r}: names that start with {PIPELINE_GROUPS!r} are reserved for pipelines"
         )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    return "" if group == "" else check_name("group", group)
+    return "" if group == "" else check_scoped_name("group", group)

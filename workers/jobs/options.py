@@ -80,6 +80,7 @@ class Unique(_UniqueAliases):
             calls it stands for; 0 for no maximum.
         per_run: whether each run of a schedule has the key for itself, so that the job can read
             `ctx.run`.
+        per_queue: whether each queue has the key for itself, as isolated roles require.
     """
 
     key: str | Callable[..., str] = ARGS
@@ -88,6 +89,7 @@ class Unique(_UniqueAliases):
     scope: Scope = "job"
     wait_max_ms: int = 0
     per_run: bool = False
+    per_queue: bool = False
 
     def __attrs_post_init__(self) -> None:
         check_whole("window_ms", self.window_ms, 0, TIME_MS_MAX)
@@ -95,6 +97,9 @@ class Unique(_UniqueAliases):
         if self.scope not in get_args(Scope):
             allowed = ", ".join(get_args(Scope))
             raise Misuse(f"scope {self.scope!r:.100}; {allowed}", ErrorCode.INVALID_OPTION)
+        if self.per_queue and self.scope == "space":
+            detail = "per_queue and the scope space exclude each other; use the scope queue"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if not isinstance(self.key, str) and not callable(self.key):
             raise Misuse(f"key {self.key!r:.100}; a str or a function", ErrorCode.INVALID_OPTION)
 

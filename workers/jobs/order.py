@@ -33,7 +33,8 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import ORDER_LIMITS
 
 WIDTH_MAX = 1_000_000
-_FAN_OUT = re.compile(re.escape(ORDER_LIMITS) + r"@fan_out\.([1-9][0-9]{0,6})\.[0-9a-f]{32}")
+FAN_OUT_KEYS = "@fan_out."
+_FAN_OUT = re.compile(re.escape(ORDER_LIMITS + FAN_OUT_KEYS) + r"([1-9][0-9]{0,6})\.[0-9a-f]{32}")
 
 
 class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -68,7 +69,7 @@ def fan_out_order(key: str, concurrency: int) -> Order:
         Misuse: the concurrency is invalid.
     """
     check_whole("concurrency", concurrency, 1, WIDTH_MAX)
-    return Order(f"@fan_out.{concurrency}.{key}", "skip")
+    return Order(f"{FAN_OUT_KEYS}{concurrency}.{key}", "skip")
 
 
 def width_of(limit: str) -> int:

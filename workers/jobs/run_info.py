@@ -156,8 +156,8 @@ def inherit_run(parent: Job, child: Job) -> Job:
         return child
     tags = [tag for tag in parent.tags if tag.startswith(("schedule:", "due:"))]
     unique = child.unique
-    if unique.startswith(PER_RUN):
-        unique = PER_RUN + hashlib.sha256((unique + parent.headers[RUN]).encode()).hexdigest()[:32]
+    if prefix := _per_run_prefix(unique):
+        unique = prefix + hashlib.sha256((unique + parent.headers[RUN]).encode()).hexdigest()[:32]
     return msgspec.structs.replace(
         child,
         unique=unique,
@@ -166,9 +166,15 @@ def inherit_run(parent: Job, child: Job) -> Job:
     )
 
 
+def _per_run_prefix(unique: str) -> str:
+    """Return what precedes the hash in a key that each run has for itself; "" for another key."""
+    queue, colon, key = unique.rpartition(":")
+    return queue + colon + PER_RUN if key.startswith(PER_RUN) else ""
+
+
 def is_shared_by_runs(job: Job) -> bool:
     """Tell whether a job's unique key lets it stand for the calls of several runs."""
-    if not job.unique or job.unique.startswith(PER_RUN) or SCHEDULE_RULE in job.headers:
+    if not job.unique or _per_run_prefix(job.unique) or SCHEDULE_RULE in job.headers:
         return False
     return not (job.is_staged and DEBOUNCE_LIMITS + job.unique in job.limits)
 

@@ -38,6 +38,7 @@ from coord.workers.jobs.durable import (
 from coord.workers.jobs.enqueue import enqueuing, has_key, limited
 from coord.workers.jobs.errors import SignalRefused, UnknownJob
 from coord.workers.jobs.features import Feature
+from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken
@@ -49,6 +50,7 @@ from coord.workers.jobs.wakeup import author
 SIGNALS_MAX = 10_000  # of one job, not consumed yet
 RECEIPT_TTL_MS = 7 * DAY_MS  # senders of webhooks retry for days
 REQUEST_MS_MAX = 600_000  # an ending that is kept so long outlives any request
+ISOLATED_START = "own."  # in the start key of a job that shares no name with other queues
 
 Seal = Callable[[bytes], Awaitable[bytes]]
 """Applies the codecs of an application to msgpack."""
@@ -194,7 +196,8 @@ async def _forward(site: Site, ended: JobId, kv: KeyValue) -> None:
 def _start_key(site: Site, recipient: JobId, new: NewJob) -> bytes:
     """Return the key that lets the signals of a job start a function."""
     function = hashlib.sha256(f"{new.job.name}/{new.job.unique}".encode()).hexdigest()[:32]
-    return FlowKeys(site.places, recipient).starts + f"{new.queue}:{function}".encode()
+    kind = "" if shared_name(new.queue, new.job) else ISOLATED_START
+    return FlowKeys(site.places, recipient).starts + f"{new.queue}:{kind}{function}".encode()
 
 
 def _as_of(job: Job, now_unix_ms: int) -> Job:

@@ -628,8 +628,6 @@ def end_steps(
         steps += [ops.delete(places.admitted(limit) + name)]
     if job.limits and (ending.state is not State.DEAD or job.skip_if_dead):
         steps += order.leaving(places, job_id, job)
-    if job.unique and not job.unique_until_unix_ms:
-        steps.append(ops.delete(places.unique(job.unique) + name))
     if job.expires_unix_ms:
         steps.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
     if ending.state is not State.DONE:  # workers add that of a success, only if it is wanted
@@ -639,6 +637,8 @@ def end_steps(
     if job.is_durable:
         steps += FlowKeys(places, job_id).ending(job, ending, lease)
         job = started_anew(job)  # as its group may keep it
+    if job.unique and not job.unique_until_unix_ms:
+        steps.append(ops.delete(places.unique(job.unique) + name))
     return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps
 
 
@@ -661,8 +661,9 @@ def _end_in_group(
         )
         if ending.state in (State.CANCELLED, State.EXPIRED):
             steps.append(ops.put(places.group_kept(job.group) + name, encode_job(job), lease=own))
-        if job.is_staged and ending.state is not State.DONE:
-            # Whoever may write a queue can name any stage in a job. Workers do not run such a job.
+        if not (job.is_staged and ending.state is State.DONE):
+            # Whoever may write a queue can name any group in a job. For a stage, the worker has
+            # checked that before the run.
             return [ops.txn([ops.exists(places.group_open(job.group) + name)], steps)]
     return steps
 

@@ -55,6 +55,12 @@ _COMPOUND = {
             help="Seconds to reserve the unique key. Default: until the job ends.",
         ),
         click.option(
+            "--unique-per-queue",
+            is_flag=True,
+            default=None,
+            help="The queue has the unique key for itself.",
+        ),
+        click.option(
             "--when-taken",
             "unique_policy",
             type=click.Choice([policy.value for policy in WhenTaken]),

@@ -40,7 +40,7 @@ async def find(
     """Print the id of the job of function NAME that has the unique key KEY.
 
     KEY is the filled-in template: 17 for "{order}". Without such a job, it is the newest durable
-    function that had the key. An application with encryption must be named in -A.
+    function that had the key. For encryption or a key per queue, name the application in -A.
 
     \b
     Example:
@@ -48,7 +48,8 @@ async def find(
     """
     loaded = named_app()
     declared = loaded.app.job_type(name).default_options if loaded else JobOptions()
-    unique = Unique(key=lambda: key, scope=scope or (declared.unique or Unique()).scope)
+    like = declared.unique or Unique()
+    unique = Unique(key=lambda: key, scope=scope or like.scope, per_queue=like.per_queue)
     hashed = unique_hash(name, queue or declared.queue, unique, {}, named_codecs())
     if (found := await find_by_key(store.site, hashed)) is None:
         raise Refused(f"no job {name} has the unique key {key!r}")

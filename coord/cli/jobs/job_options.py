@@ -87,11 +87,16 @@ def json_object(given: str) -> dict[str, Any]:
 def option_changes(said: Mapping[str, Any]) -> OptionChanges:
     """Return the given options; for the others, those of the job apply."""
     changes = {name: value for name, value in said.items() if value not in (None, ())}
+    per_queue = changes.pop("unique_per_queue", False)
     if key := changes.pop("unique_key", None):
         window_ms = changes.pop("unique_for_ms", 0)
         policy = changes.pop("unique_policy", "reject")
         most_ms = changes.pop("unique_wait_max_ms", 0)
-        changes["unique"] = Unique(key=key, window_ms=window_ms, policy=policy, wait_max_ms=most_ms)
+        changes["unique"] = Unique(
+            key=key, window_ms=window_ms, policy=policy, wait_max_ms=most_ms, per_queue=per_queue
+        )
+    elif per_queue:
+        raise click.UsageError("--unique-per-queue needs --unique")
     elif changes.keys() & {"unique_for_ms", "unique_policy", "unique_wait_max_ms"}:
         raise click.UsageError("--debounce-max, --unique-for and --when-taken need --unique")
     if "order_key" in changes:
