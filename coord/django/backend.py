@@ -72,6 +72,7 @@ _OF_APP = (
     "codecs",
     "include",
     "bind_queues",
+    "outbox_queues",
     *Access.__annotations__,
 )
 _OPTIONS = (*_OF_APP, "defaults", "console_url", "enqueue", "databases", "schedules")

@@ -76,6 +76,7 @@ class AppBase(HidesPlumbing):
         include: Iterable[str] = (),
         codecs: Iterable[Codec] = (),
         bind_queues: bool | Mapping[str, Iterable[str]] = False,
+        outbox_queues: Iterable[str] | None = None,
         **access: Unpack[Access],
     ) -> None:
         """Create an application without job functions.
@@ -97,6 +98,8 @@ class AppBase(HidesPlumbing):
                 LargeValues.
             bind_queues: run each function only from its declared queue; a job in another one is
                 dead. A mapping also binds all, and gives further queues or patterns by function.
+            outbox_queues: the only queues or patterns that the rows of an outbox may reach, with
+                the unique keys, order keys and groups that belong to them. None for all.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
                 their own options and environment instead.
         """
@@ -106,6 +109,7 @@ class AppBase(HidesPlumbing):
         given = tuple(codecs)
         self.codecs = Codecs(given) if given else None
         self._further_queues = _further_queues(bind_queues)
+        self.outbox_queues = None if outbox_queues is None else _queues(outbox_queues)
         self.include = _modules(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._read_from = read_from
@@ -260,7 +264,9 @@ def _further_queues(bind_queues: object) -> dict[str, tuple[str, ...]] | None:
     if not isinstance(bind_queues, Mapping):
         detail = f"bind_queues {bind_queues!r:.100}: True, or further queues by name of function"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    return {
-        name: tuple(map(check_queue_or_pattern, [queues] if isinstance(queues, str) else queues))
-        for name, queues in bind_queues.items()
-    }
+    return {name: _queues(queues) for name, queues in bind_queues.items()}
+
+
+def _queues(given: object) -> tuple[str, ...]:
+    many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    return tuple(map(check_queue_or_pattern, many))

@@ -12,9 +12,11 @@ from coord.workers.app.call import Call, Sending
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
+from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.order import order_limit
+from coord.workers.jobs.queue_patterns import best_match
 from coord.workers.outbox.databases import (
     bound,
     bound_async,
@@ -144,8 +146,22 @@ class Outbox:
         if row_id and not is_row_id(row_id):
             raise Misuse(f"row_id {row_id!r:.100}: 32 hexadecimal digits", ErrorCode.INVALID_OPTION)
         row, time_us = row_id or uuid.uuid4().hex, now[0][0] if now else time.time_ns() // 1000
+        if why := refusal(self.app.outbox_queues, row, new):
+            raise Misuse(f"job {new.job.name}: {why}", ErrorCode.INVALID_OPTION)
         pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us)
         return pending, (row, time_us, encode_row(new, self.app.places.space))
+
+
+def refusal(queues: Sequence[str] | None, row: str, new: NewJob) -> str:
+    """Return why a row reaches beyond the `outbox_queues` of an application; "" if it does not."""
+    if queues is None:
+        return ""
+    if not is_row_id(row):  # it becomes part of a key
+        return "its id is not 32 hexadecimal digits"
+    if best_match(queues, new.queue) is None:
+        return f"the queue {new.queue!r:.200} is not in outbox_queues"
+    shared = shared_name(new.queue, new.job)
+    return shared and f"outbox_queues is set, and {shared}"
 
 
 def _of_kind(connection: Any, method: str) -> Any:

@@ -17,7 +17,7 @@ from coord.protocol.limits import MIB
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.outbox.databases import connector, database_name, dialect_of, execute
-from coord.workers.outbox.outbox import Outbox
+from coord.workers.outbox.outbox import Outbox, refusal
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
 from coord.workers.outbox.rows import Row, decode_row, short_hash, split_keys
 from coord.workers.overview.relays import REPORT_S, RelayReport, write_report
@@ -232,7 +232,7 @@ class Relay:
             return None
         rows, invalid = [], {}
         for row, time_us, text in execute(connection, table.read(len(ids)), ids):
-            if isinstance(new := self._job(text), NewJob):
+            if isinstance(new := self._job(row, text), NewJob):
                 rows.append(Row(row, time_us, new))
             else:
                 invalid[row] = new
@@ -287,11 +287,13 @@ class Relay:
         for why in dict.fromkeys(reasons.values()):
             log.warning("rows of %s are set aside: %.1000s", self._table.name, why)
 
-    def _job(self, text: str) -> NewJob | str:
+    def _job(self, row: str, text: str) -> NewJob | str:
         """Return the job of a row, or why it cannot be enqueued."""
         new = decode_row(text)
         if new is None:
             return "it is not a job"
+        if why := refusal(self._app.outbox_queues, row, new):
+            return why
         return new if self._app.find(new.job.name) else f"no job function named {new.job.name!r}"
 
     def _in_cluster(self, work: Callable[..., Awaitable[R]], *given: object) -> R:

@@ -366,6 +366,13 @@ class PlainEnqueue(TransactionTestCase):
                 kit.advance(days=8, hours=20)
                 assert tasks.own_id.get_result(result.id).return_value == result.id
 
+    def test_the_settings_restrict_the_outbox(self):
+        with (
+            with_options(enqueue="outbox", space="restricted/", outbox_queues=["mail"]),
+            self.assertRaisesMessage(Misuse, "'default' is not in outbox_queues"),
+        ):
+            tasks.echo.enqueue()
+
     def test_a_refused_row_does_not_leave_later_ones_to_the_relay(self):
         full = mock.patch("coord.workers.Pending.enqueue_async", side_effect=Misuse("no room"))
         with (

@@ -1,0 +1,58 @@
+"""`outbox_queues` holds for whatever is written to the table."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from coord.errors import Misuse
+from coord.workers import App, Kit, Outbox, Relay, Unique
+
+app = App(outbox_queues=["mail", "tenant.*"])
+outbox, unrestricted = Outbox(app), Outbox(App())
+
+
+@app.job(queue="mail")
+def send() -> None: ...
+
+
+@pytest.fixture
+def db(tmp_path):
+    with Kit(app), closing(sqlite3.connect(tmp_path / "db")) as connection:
+        outbox.create_table(connection)
+        yield connection
+
+
+@pytest.fixture
+def relay(db, tmp_path):
+    return Relay(outbox, f"sqlite:///{tmp_path}/db")
+
+
+@pytest.mark.parametrize(
+    ("refused", "why", "allowed"),
+    [
+        ({"queue": "pay"}, "'pay' is not in outbox_queues", {"queue": "tenant.7"}),
+        ({"queue": "mail2"}, "'mail2' is not in outbox_queues", {}),
+        ({"unique": Unique()}, "per_queue=True", {"unique": Unique(per_queue=True)}),
+        ({"order": "pay:7"}, "order key is shared", {"order": "mail:7"}),
+        ({"group": "@flow.1"}, "group is shared", {"group": "mail:news"}),
+    ],
+)
+def test_a_row_that_reaches_further_is_set_aside(db, relay, refused, why, allowed):
+    with pytest.raises(Misuse, match=why):
+        outbox.add(db, send.options(**refused).call())
+    bad = unrestricted.add(db, send.options(**refused).call())
+    good = outbox.add(db, send.options(**allowed).call())
+    db.commit()
+    assert relay.run_once() == 1
+    assert outbox.find(bad.id) is None
+    assert outbox.find(good.id).queue == allowed.get("queue", "mail")
+    assert [why in each.reason for each in relay.waiting()] == [True]
+
+
+def test_the_id_of_a_row_cannot_name_another_key(db, relay):
+    outbox.add(db, send.call())
+    db.execute("UPDATE coord_outbox SET id = 'ahead/key/f'")
+    db.commit()
+    assert relay.run_once() == 0
+    assert "hexadecimal" in relay.waiting()[0].reason
