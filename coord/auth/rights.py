@@ -31,6 +31,12 @@ class Spans:
         at = bisect_right(self._lows, low) - 1
         return at >= 0 and high <= self._highs[at]
 
+    def within(self, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the included parts of [low, high), in order."""
+        spans = zip(self._lows, self._highs, strict=True)
+        parts = ((max(start, low), min(end, high)) for start, end in spans)
+        return [(start, end) for start, end in parts if start < end]
+
     def __bool__(self) -> bool:
         return bool(self._lows)
 
@@ -56,6 +62,10 @@ class Rights:
     def may_read(self, low: bytes, high: bytes) -> bool:
         """Whether every key of [low, high) may be read."""
         return self.is_root or self._reads.hold(low, high) or self._is_match(Access.READ, low, high)
+
+    def readable(self, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the parts of [low, high) that may be read as ranges, which no pattern allows."""
+        return (Spans([(low, high)]) if self.is_root else self._reads).within(low, high)
 
     def may_write(self, low: bytes, high: bytes) -> bool:
         """Whether every key of [low, high) may be written."""

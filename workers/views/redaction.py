@@ -29,6 +29,11 @@ def redacted(value: object, *, full: bool = False) -> Any:
     return _redacted(as_json(value), full)
 
 
+def mentions_secret(text: str) -> bool:
+    """Whether a text contains a word such as "password"."""
+    return _SECRET.search(text) is not None
+
+
 def redacted_pipeline(shown: dict[str, Any]) -> dict[str, Any]:
     """Return the JSON of a pipeline without secrets in its parameters and its jobs' arguments."""
     stages = shown["stages"]
@@ -52,7 +57,7 @@ def _redacted(value: Any, full: bool, *, is_secret: bool = False) -> Any:
     match value:
         case dict():
             parts = {
-                name: _redacted(each, full, is_secret=bool(_SECRET.search(str(name))))
+                name: _redacted(each, full, is_secret=mentions_secret(str(name)))
                 for name, each in (value if full else _first(value)).items()
             }
             more = len(value) - len(parts)
