@@ -12,6 +12,7 @@ import msgspec
 from coord.diagnostics.finding import Finding, Severity
 from coord.errors import Refused
 from coord.workers.console.console import Console
+from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
@@ -44,6 +45,7 @@ class Need(msgspec.Struct, frozen=True):
         details: more text, which may contain user data.
         offers: actions that can help.
         title: the name to show instead of `name`, if any.
+        dead: the number of dead jobs, if it is a queue.
     """
 
     severity: str
@@ -53,10 +55,11 @@ class Need(msgspec.Struct, frozen=True):
     details: tuple[str, ...] = ()
     offers: tuple[Offer, ...] = ()
     title: str = ""
+    dead: int = 0
 
 
 async def find_needs(console: Console, overview: Overview) -> list[Need]:
-    """Return everything that needs attention, errors first."""
+    """Return everything that needs attention, worst first."""
     facts = await quick_facts(console.jobs, overview)
     found = findings(facts)
     serious = [finding for finding in found if finding.severity is not Severity.NOTE]
@@ -70,8 +73,8 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
     ]
     needs += [need async for need in _gates(console)]
     needs += approvals
-    order = ("error", "waits", "warning")
-    return sorted(needs, key=lambda need: order.index(need.severity))
+    order = ("error", "warning", "waits")
+    return sorted(needs, key=lambda need: (order.index(need.severity), -need.dead))
 
 
 def _gated_queues(overview: Overview) -> set[str]:
@@ -89,7 +92,10 @@ def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) 
     # Findings name a command that shows more. The page has a link instead.
     texts = tuple(finding.text.partition("; see coord ")[0] for finding in some)
     details = tuple(finding.detail for finding in some if finding.detail)
-    offers = (*_run_offers(runs, kind, name), *_offers(overview, kind, name))
+    queue = next((each for each in overview.queues if about == f"queue {each.name}"), None)
+    offers = _queue_offers(queue, overview.revision) if queue else _run_offers(runs, kind, name)
+    if queue and "pause" in queue.shut:
+        details = (_pause_text(queue), *details)
     run = dict((*runs.failed, *runs.stalled)).get(name) if kind == "pipeline" else None
     return Need(
         severity=some[0].severity.value,
@@ -97,9 +103,18 @@ def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) 
         name=name,
         texts=texts,
         details=details,
-        offers=offers,
+        offers=tuple(offers),
         title=run.title if run else "",
+        dead=queue.counts[State.DEAD] if queue else 0,
     )
+
+
+def _pause_text(queue: QueueView) -> str:
+    reason = queue.shut["pause"]
+    if reason.startswith("by "):  # the console's default
+        return f"Paused {reason}"
+    paused = f"Paused by {queue.paused_by}" if queue.paused_by else "Paused"
+    return f"{paused}: {reason}" if reason else paused
 
 
 def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
@@ -115,19 +130,13 @@ def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
         yield Offer("Run now", f"/api/schedules/{name}/run", question=f"Run schedule {name} now?")
 
 
-def _offers(overview: Overview, kind: str, name: str) -> Iterator[Offer]:
-    for queue in overview.queues if kind == "queue" else ():
-        if queue.name == name:
-            if "pause" in queue.shut:
-                yield Offer("Resume", f"/api/queues/{name}/resume")
-            if dead := queue.counts[State.DEAD]:
-                match = {
-                    "queue": [name],
-                    "state": [State.DEAD.value],
-                    "until_revision": overview.revision,
-                }
-                question = f"Retry {dead} dead {'jobs' if dead > 1 else 'job'} of {name}?"
-                yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match}, question)
+def _queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
+    if "pause" in queue.shut:
+        yield Offer("Resume", f"/api/queues/{queue.name}/resume")
+    if dead := queue.counts[State.DEAD]:
+        match = {"queue": [queue.name], "state": [State.DEAD.value], "until_revision": revision}
+        question = f"Retry {dead} dead {'jobs' if dead > 1 else 'job'} of {queue.name}?"
+        yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match}, question)
 
 
 async def _gates(console: Console) -> AsyncIterator[Need]:

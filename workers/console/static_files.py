@@ -19,6 +19,7 @@ from coord.workers.console.responses import error_response
 FOLDER = Path(__file__).with_name("pages")
 TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 CACHE_FOREVER = "max-age=31536000, immutable"
+_DATA = {"jobs": "jobs?order=newest"}  # other pages request the path of their own name
 _IMPORT = re.compile(rb'^import [^;]* from "\./(\w+\.js)";$', re.MULTILINE)
 
 
@@ -36,7 +37,7 @@ def file_routes() -> list[Route]:
         module = f"{group.removesuffix('s') if name else group}.js"  # as main.js finds it
         scripts = dict.fromkeys([*_imported(files, "main.js"), *_imported(files, module)])
         links = [f"<{base}/pages/{version}/{script}>; rel=modulepreload" for script in scripts]
-        data = ["session"] if name or request.url.query else ["session", group]
+        data = ["session"] if name or request.url.query else ["session", _DATA.get(group, group)]
         if module in files:
             links += [f"<{base}/api/{each}>; rel=preload; as=fetch; crossorigin" for each in data]
         return ", ".join(links)

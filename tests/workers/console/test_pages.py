@@ -47,7 +47,7 @@ def test_a_dead_job_is_found_from_the_overview_and_retried(served: Served, page:
     page.wait_for("#main", "no living worker runs this queue")
     served.do(lambda jobs: bury(jobs, "ConnectionError: the provider is down"))
     page.wait_for(".need", "1 job is dead")  # the page updates itself
-    page.click(".need a", "Show the jobs")
+    page.click(".totals a", "Dead")
     page.click("td a", "send")
     page.wait_for("h2", "Why it died")
     page.wait_for("pre", "the provider is down")

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
     ("path", "module", "data"),
     [
         ("/", "overview.js", ["session", "overview"]),
-        ("/jobs", "jobs.js", ["session", "jobs"]),
+        ("/jobs", "jobs.js", ["session", "jobs?order=newest"]),
         ("/jobs?state=dead", "jobs.js", ["session"]),
         ("/pipelines/some", "pipeline.js", ["session"]),
         ("/gates/new", "gate.js", ["session"]),

@@ -188,7 +188,7 @@ def test_a_search_goes_on_by_itself_and_is_kept_by_name(served, page):
     page.wait_for("td", "to=ann@example.org")
     page.click("summary", "Keep this search")
     page.type("[name=title]", "Ann's jobs\n")
-    page.choose("[name=state]", "held")
+    page.click(".tabs a", "Running")
     page.wait_for("#main", "No matching jobs")
     page.run("history.back()")
     page.wait_for("td", "to=ann@example.org")
@@ -234,8 +234,8 @@ def test_time_is_to_scale_in_charts(served, page):
 @in_browser
 def test_the_charts_of_the_overview_go_on_while_nothing_changes(served, page):
     page.open(served.address)
-    page.wait_for(".chart")
-    points = "return document.querySelector('.chart .line').getAttribute('d').split('L').length"
+    page.click("summary", "Second by second")
+    points = "return document.querySelector('.samples .line').getAttribute('d').split('L').length"
     wait_for(lambda: page.run(points) >= 3, 30, lambda: "no further samples")
 
 

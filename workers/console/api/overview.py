@@ -7,6 +7,7 @@ from starlette.routing import Route
 
 from coord.workers.app import json_form
 from coord.workers.console.api.activity import marks_since
+from coord.workers.console.api.statistics import last_hour
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import find_needs
 from coord.workers.console.responses import get
@@ -21,6 +22,8 @@ async def show(request: Request) -> dict[str, Any]:
         **as_json(overview, rates),
         "head": [{"text": text, "bad": bad} for text, bad in head(overview)],
         "needs": json_form.as_json(await find_needs(console, overview)),
+        "queues_count": overview.queues_count,
+        "last_hour": await last_hour(console),
         "samples": json_form.as_json(list(console.overviews.samples)),
         "marks": await marks_since(
             console,

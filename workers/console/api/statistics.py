@@ -6,7 +6,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.api.activity import marks_since
-from coord.workers.console.console import console_of
+from coord.workers.console.console import Console, console_of
 from coord.workers.console.responses import get
 from coord.workers.statistics.counts import (
     KEPT_MS,
@@ -20,7 +20,7 @@ from coord.workers.statistics.counts import (
 from coord.workers.statistics.reader import deployments
 from coord.workers.worker_registry import knowing_workers
 
-_SHOWN_MIN_MS = 12 * PERIOD_MS
+_HOUR_MS = 3_600_000
 
 
 async def list_functions(request: Request) -> list[dict[str, Any]]:
@@ -46,7 +46,7 @@ async def show_statistics(request: Request) -> dict[str, Any]:
         console.jobs.site.timer.now_unix_ms(),
     )
     counts = {at: total(period.of(queue, name)) for at, period in periods.items()}
-    first = min([*counts, (now_unix_ms - _SHOWN_MIN_MS) // PERIOD_MS * PERIOD_MS])
+    first = min([*counts, (now_unix_ms - _HOUR_MS) // PERIOD_MS * PERIOD_MS])
     whole = total(counts.values())
     living = await knowing_workers(console.jobs.client, console.jobs.places)
     able = [
@@ -76,6 +76,25 @@ async def show_statistics(request: Request) -> dict[str, Any]:
         "workers": [each.worker.name for each in able],
         "limits": sorted({limit for limits in declared for limit in limits}),
         "marks": [*releases, *await marks_since(console, now_unix_ms - KEPT_MS, queue)],
+    }
+
+
+async def last_hour(console: Console) -> dict[str, Any]:
+    """Return the figures of all queues in the current period and the hour before it."""
+    periods, now_unix_ms = (
+        await console.statistics.last_day(),
+        console.jobs.site.timer.now_unix_ms(),
+    )
+    first = (now_unix_ms - _HOUR_MS) // PERIOD_MS * PERIOD_MS
+    counts = {
+        at: total(periods[at].of("", "") if at in periods else ())
+        for at in range(first, now_unix_ms + 1, PERIOD_MS)
+    }
+    return {
+        "period_ms": PERIOD_MS,
+        "total": _figures(total(counts.values())),
+        "periods": [{"unix_ms": at, **_figures(each)} for at, each in counts.items()],
+        "marks": await marks_since(console, first),
     }
 
 

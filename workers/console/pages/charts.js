@@ -5,6 +5,7 @@ import { formatClock, formatShortDuration, formatTime, zone } from "./format.js"
 
 const WIDTH = 240,
   HEIGHT = 60;
+const OUTCOMES = ["done", "retried", "dead"];
 const MARKS = { act: "▲", release: "◆" };
 
 const rounded = (value) =>
@@ -32,17 +33,16 @@ export function timeChart(title, points, lines, { format = rounded, marks = [], 
       text: () => `${MARKS[mark.kind]} ${formatTime(mark.unix_ms)} ${mark.text}`,
     })),
   ].sort((a, b) => a.x - b.x);
+  const paths = lines.map(([, valueAt]) =>
+    path(
+      points.map((point) => [x(point.unix_ms), valueAt(point)]),
+      most,
+    ),
+  );
   const drawn = [
     shown.map((mark) => h("path", { class: `marker ${mark.kind}`, d: `M${x(mark.unix_ms)},0V${HEIGHT}` })),
-    lines.map(([, valueAt], index) =>
-      h("path", {
-        class: index ? "line dashed" : "line",
-        d: path(
-          points.map((point) => [x(point.unix_ms), valueAt(point)]),
-          most,
-        ),
-      }),
-    ),
+    h("path", { class: "area", d: areaBelow(paths[0]) }),
+    paths.map((d, index) => h("path", { class: index ? "line dashed" : "line", d })),
   ];
   const legend = [
     ...(lines.length > 1 ? lines.map(([name], index) => `${index ? "╌╌" : "──"} ${name}`) : []),
@@ -98,6 +98,35 @@ export function countChart(title, times, counts) {
   return frame(title, "", rounded(most), [clock(times[0]), clock(times.at(-1))], bars(counts, most), stops, "");
 }
 
+/** The attempts of each period as a bar, stacked by outcome. The last period is not over. */
+export function outcomeChart(title, periods) {
+  const most = ceiling(periods.map((each) => each.done + each.retried + each.dead));
+  const step = WIDTH / periods.length;
+  const clock = (period) => formatClock(period.unix_ms, zone);
+  const stack = (period, at) => {
+    let y = HEIGHT;
+    const parts = OUTCOMES.filter((outcome) => period[outcome]).map((outcome) => {
+      const height = Math.max(1, (period[outcome] / most) * HEIGHT);
+      y -= height;
+      return h("rect", { "data-state": outcome, x: (at + 0.2) * step, y, width: step * 0.6, height });
+    });
+    return h("g", { class: at === periods.length - 1 && "unfinished" }, parts);
+  };
+  const stops = periods.map((period, at) => ({
+    x: (at + 0.5) * step,
+    text: () =>
+      `from ${clock(period)}: ${OUTCOMES.map((outcome) => `${rounded(period[outcome])} ${outcome}`).join(", ")}`,
+  }));
+  const totals = OUTCOMES.map((outcome) =>
+    h(
+      "span",
+      { class: "dot", "data-state": outcome },
+      `${rounded(periods.reduce((sum, each) => sum + each[outcome], 0))} ${outcome}`,
+    ),
+  );
+  return frame(title, totals, rounded(most), [clock(periods[0]), "now"], periods.map(stack), stops, "");
+}
+
 function bars(counts, most) {
   const step = WIDTH / counts.length,
     width = Math.min(step * 0.8, 24);
@@ -118,11 +147,14 @@ function path(values, most) {
     .join("");
 }
 
-/** The top of the axis: 1, 2 or 5 times a power of ten. */
+/** Each piece of a line, closed along the axis. */
+const areaBelow = (line) => line.replace(/M([\d.]+)[^M]*/g, (piece, left) => `${piece}V${HEIGHT}H${left}Z`);
+
+/** The top of the axis: a round number. */
 function ceiling(values) {
   const most = Math.max(0, ...values) || 1,
     power = 10 ** Math.floor(Math.log10(most));
-  return [1, 2, 5, 10].map((each) => each * power).find((each) => each >= most);
+  return [1, 2, 3, 4, 5, 6, 8, 10].map((each) => each * power).find((each) => each >= most);
 }
 
 function frame(title, summary, top, [left, right], drawn, stops, legend, signs = []) {

@@ -233,3 +233,11 @@ export function notify(text, style = "good") {
   document.getElementById("message").replaceChildren(message);
   if (style === "good") setTimeout(close, 6000);
 }
+
+/** The progress that a job has reported. */
+export function progressText(progress) {
+  if (!progress) return "";
+  const { done, total, message } = progress;
+  const bar = total ? h("progress", { value: done, max: total, "aria-hidden": "true" }) : null;
+  return [bar, total ? ` ${formatNumber(done)} of ${formatNumber(total)} ` : `${formatNumber(done)} `, message];
+}

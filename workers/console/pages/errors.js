@@ -5,6 +5,8 @@ import { h } from "./dom.js";
 import { countChart } from "./charts.js";
 import { actionButton, emptyText, link, pageHeader, relativeTime, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
+import { icon } from "./icons.js";
+import { coloured } from "./log.js";
 
 const causes = new Map(); // the opened tracebacks, by group
 
@@ -18,16 +20,20 @@ export function view({ groups, times }, { query }, tools) {
   const only = [...query.values()].join(", ");
   return [
     pageHeader(only ? `Errors of ${only}` : "Errors", only ? link("/errors", "Show all") : null),
-    emptyText(
-      groups.length
-        ? `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number, a path or a quoted name.`
-        : "No job is dead or waits for a retry.",
-    ),
-    h(
-      "ul",
-      { class: "needs" },
-      groups.map((group) => card(group, times, tools)),
-    ),
+    groups.length
+      ? [
+          h(
+            "p",
+            { class: "quiet" },
+            `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number, a path or a quoted name.`,
+          ),
+          h(
+            "ul",
+            { class: "needs card" },
+            groups.map((group) => card(group, times, tools)),
+          ),
+        ]
+      : emptyText("No job is dead or waits for a retry."),
   ];
 }
 
@@ -67,7 +73,8 @@ function card(group, times, { refresh, draw }) {
   const sample = causes.get(group.id);
   return h(
     "li",
-    { class: "need error", "data-severity": group.dead ? "error" : "warning", "data-key": group.id },
+    { class: "need error", "data-key": group.id },
+    h("span", { class: "sign", "data-state": group.dead ? "error" : "warning" }, icon(group.dead ? "alert" : "clock")),
     h(
       "div",
       null,
@@ -107,8 +114,8 @@ function card(group, times, { refresh, draw }) {
         { ontoggle: open },
         h("summary", null, "Traceback of the last"),
         sample
-          ? [h("pre", { tabindex: 0 }, sample.cause), link(`/jobs/${sample.job}`, "Show this job")]
-          : emptyText("Loading…"),
+          ? [h("pre", { tabindex: 0 }, coloured(sample.cause)), link(`/jobs/${sample.job}`, "Show this job")]
+          : h("p", { class: "quiet" }, "Loading…"),
       ),
     ),
     countChart("Failures", times, group.counts),

@@ -23,6 +23,13 @@ export function formatTime(unixMs, where = zone) {
   return new Intl.DateTimeFormat("sv-SE", shown).format(at);
 }
 
+/** A sentence of the server, with its times in the chosen zone instead of UTC. */
+export const localTimes = (text) =>
+  text.replace(
+    /(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\dZ)/g,
+    (all, date, time) => formatTime(Date.parse(`${date}T${time}`)) || all,
+  );
+
 /** The abbreviated day of the week. */
 export const formatWeekday = (unixMs, where) =>
   new Intl.DateTimeFormat("en", { timeZone: where, weekday: "short" }).format(new Date(unixMs));

@@ -1,11 +1,10 @@
 // One job function: how often and how long it has run, and how it fails.
 
 import { get } from "./api.js";
-import { h } from "./dom.js";
-import { link, pageHeader, section } from "./components.js";
+import { facts, link, pageHeader, section } from "./components.js";
 import { errorTable } from "./errors.js";
 import { startForm } from "./start_form.js";
-import { lastDay, links, workersText } from "./statistics.js";
+import { lastDay, links, workerLinks } from "./statistics.js";
 
 export const topic = "all";
 export const title = ({ name }) => `Function ${name}`;
@@ -18,26 +17,10 @@ export async function load({ name }) {
 
 export const view = (data, route, { go }) => [
   pageHeader(title(route), link(`/jobs?${new URLSearchParams({ name: route.name })}`, "Show its jobs")),
-  h(
-    "div",
-    null,
-    data.queues.length
-      ? h(
-          "p",
-          null,
-          "Queues: ",
-          links(data.queues, (queue) => `/queues/${queue}`),
-        )
-      : null,
-    workersText(data.workers),
-    data.limits.length
-      ? h(
-          "p",
-          null,
-          "Limits: ",
-          links(data.limits, () => "/queues"),
-        )
-      : null,
+  facts(
+    ["Queues", data.queues.length > 0 && links(data.queues, (queue) => `/queues/${queue}`)],
+    ["Workers", workerLinks(data.workers)],
+    ["Limits", data.limits.length > 0 && links(data.limits, () => "/queues")],
   ),
   lastDay(data),
   data.groups.length ? section("Failures", errorTable(data.groups)) : null,

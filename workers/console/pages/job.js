@@ -2,20 +2,22 @@
 
 import { events, get } from "./api.js";
 import { h } from "./dom.js";
-import { progressText } from "./overview.js";
+import { coloured, logText } from "./log.js";
 import {
   absoluteTime,
   actionButton,
   badge,
   elapsedTime,
   emptyText,
+  facts,
   jsonText,
   link,
   pageHeader,
+  progressText,
   section,
   table,
 } from "./components.js";
-import { formatShortDuration, formatDuration } from "./format.js";
+import { formatShortDuration, formatDuration, localTimes } from "./format.js";
 import { startForm } from "./start_form.js";
 import { parseJson, toJson } from "./json.js";
 
@@ -48,50 +50,47 @@ export function view(job, _route, { refresh, go, draw }) {
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
     pageHeader([job.name || "(unknown function)", " ", badge(job.state)], actions.map(actionFor)),
-    h(
-      "p",
-      { class: "quiet" },
-      job.id,
-      " in ",
-      link(`/queues/${job.queue}`, `queue ${job.queue}`),
-      " · ",
-      link(`/functions/${encodeURIComponent(job.name)}`, "its function"),
-      job.tags.map((tag) => [" · ", tag]),
+    facts(
+      ["Queue", link(`/queues/${job.queue}`, job.queue)],
+      ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
+      ["Pipeline", job.pipeline && link(`/pipelines/${job.pipeline.id}`, job.pipeline.title)],
+      ["Stage", job.pipeline && job.stage],
+      ["Enqueued", absoluteTime(job.created_unix_ms)],
+      ["Tags", job.tags.join(", ")],
+      ["ID", h("code", null, job.id)],
     ),
     cause
       ? h(
           "section",
           { class: "failed" },
           h("h2", null, job.state === "dead" ? "Why it died" : "The last error"),
-          h("pre", null, cause),
-        )
-      : null,
-    job.pipeline
-      ? h(
-          "p",
-          null,
-          "It belongs to stage ",
-          job.stage,
-          " of pipeline ",
-          link(`/pipelines/${job.pipeline.id}`, job.pipeline.title),
+          h("pre", { tabindex: 0 }, coloured(cause)),
         )
       : null,
     currentState(job),
     job.journal ? journal(job, refresh) : null,
-    section("Timeline", timeline(job)),
-    job.state === "held" ? section("Live log", liveLog(job, draw)) : null,
-    job.attempts.length
-      ? section(
-          "Attempts",
-          h(
-            "ol",
-            { class: "attempts" },
-            job.attempts.map((each, at) => attempt(each, at, cause)),
-          ),
-        )
-      : null,
-    args ? section("Arguments", jsonText(args)) : null,
-    ending && job.state === "done" ? section("Result", jsonText(ending.result)) : null,
+    h(
+      "div",
+      { class: "two" },
+      h(
+        "div",
+        null,
+        job.state === "held" ? section("Live log", liveLog(job, draw)) : null,
+        job.attempts.length
+          ? section(
+              "Attempts",
+              h(
+                "ol",
+                { class: "attempts" },
+                job.attempts.map((each, at) => attempt(each, at, cause)),
+              ),
+            )
+          : null,
+        args ? section("Arguments", jsonText(args)) : null,
+        ending && job.state === "done" ? section("Result", jsonText(ending.result)) : null,
+      ),
+      section("Timeline", h("div", { class: "card" }, timeline(job))),
+    ),
     job.is_cut
       ? h(
           "p",
@@ -134,7 +133,7 @@ function currentState(job) {
         h(
           "li",
           null,
-          reason.words,
+          localTimes(reason.words),
           reason.what === "gate" ? [" ", link(`/gates/${reason.name}`, "Show the gate")] : null,
           reason.what === "pause" ? [" ", actionButton("Resume the queue", `/api/queues/${job.queue}/resume`)] : null,
           reason.details?.length ? h("pre", null, reason.details.join("\n")) : null,
@@ -259,8 +258,12 @@ function attempt(each, at, shownCause) {
     "li",
     { "data-key": `${at} ${each.number}` },
     h("h3", null, `Attempt ${each.number}`, " ", badge(failed ? "failed" : "done"), " ", h("small", null, each.worker)),
-    failed ? (each.cause === shownCause ? h("p", { class: "quiet" }, "see above") : h("pre", null, each.cause)) : null,
-    each.log ? h("details", null, h("summary", null, "Log"), h("pre", null, each.log)) : null,
+    failed
+      ? each.cause === shownCause
+        ? h("p", { class: "quiet" }, "see above")
+        : h("pre", { tabindex: 0 }, coloured(each.cause))
+      : null,
+    each.log ? h("details", null, h("summary", null, "Log"), logText(each.log)) : null,
   );
 }
 
@@ -289,9 +292,7 @@ function liveLog(job, draw) {
     });
     current.source.onerror = () => current.source.close();
   }
-  return log.text
-    ? h("div", { class: "tail", tabindex: 0, role: "log", "aria-label": "Log" }, h("pre", null, log.text))
-    : emptyText("The log is empty.");
+  return log.text ? h("div", { role: "log", "aria-label": "Log" }, logText(log.text)) : emptyText("The log is empty.");
 }
 
 /** Close the log when another page is opened. */

@@ -15,11 +15,13 @@ import {
   relativeTime,
   stateLabel,
   table,
+  tabs,
 } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { savedFilters } from "./saved_filters.js";
 
-const STATES = ["held", "ready", "later", "parked", "dead", "done", "cancelled", "expired"];
+const COUNTED = ["held", "ready", "later", "parked", "dead"];
+const STATES = [...COUNTED, "done", "cancelled", "expired"];
 const ACTIONS = {
   retry: ["dead"],
   cancel: ["held", "ready", "later", "parked"],
@@ -37,10 +39,8 @@ const PERIODS = [
   ["604800000", "the last week"],
 ];
 const PAGE_JOBS = 50;
-const QUEUES_MS = 30_000;
 
 const selected = new Set();
-let queues = { readAt: 0, names: [] };
 let pages = []; // the `after` parameters of the previous pages
 
 export const topic = "jobs";
@@ -53,24 +53,17 @@ export const enter = () => {
 /** Search until a page is full or no job is left. A search that needs several requests is not repeated by itself. */
 export async function load({ query }, show) {
   const wanted = apiQuery(query);
-  if ([...wanted.keys()].some((name) => !["queue", "state", "after"].includes(name))) wanted.set("order", "newest");
-  let [found] = await Promise.all([get(`/api/jobs${query.size ? `?${wanted}` : ""}`), findQueues()]);
+  wanted.set("order", "newest");
+  let [found, { queues, count }] = await Promise.all([get(`/api/jobs?${wanted}`), get("/api/queues")]);
   const all = found.left;
   while (found.after && found.jobs.length < PAGE_JOBS) {
-    if (!show({ ...found, queues: queues.names, searching: { all, left: found.left }, isSettled: true })) break;
+    if (!show({ ...found, queues, searching: { all, left: found.left }, isSettled: true })) break;
     wanted.set("after", found.after);
     wanted.set("limit", String(PAGE_JOBS - found.jobs.length));
     const more = await get(`/api/jobs?${wanted}`);
     found = { ...more, jobs: [...found.jobs, ...more.jobs], isSettled: true };
   }
-  return { ...found, queues: queues.names };
-}
-
-/** Read the names of the queues, but not with every change of a job. */
-async function findQueues() {
-  if (Date.now() - queues.readAt < QUEUES_MS) return;
-  const found = await get("/api/queues");
-  queues = { readAt: Date.now(), names: found.queues.map((queue) => queue.name) };
+  return { ...found, queues, hasAllQueues: queues.length === count };
 }
 
 /** The query as the API expects it: "the last hour" becomes a time. */
@@ -89,8 +82,10 @@ export function view(data, { query }, tools) {
   const shown = new Set(data.jobs.map((job) => job.id));
   for (const id of selected) if (!shown.has(id)) selected.delete(id);
   const states = query.getAll("state").filter(Boolean);
+  if (!query.has("after")) pages = [];
   return [
     pageHeader("Jobs"),
+    stateTabs(data, query),
     filters(data, query, tools),
     savedFilters(query, tools.draw),
     query.get("error")
@@ -123,6 +118,22 @@ export function view(data, { query }, tools) {
   ];
 }
 
+/** A tab for each state, with its number of jobs if the queues know it. */
+function stateTabs({ queues, hasAllQueues }, query) {
+  const chosen = queues.filter(({ name }) => !query.get("queue") || query.getAll("queue").includes(name));
+  const isCounted = hasAllQueues && [...query.keys()].every((name) => ["queue", "state", "after"].includes(name));
+  const tab = (state) => {
+    const others = [...query].filter(([name]) => name !== "state" && name !== "after");
+    return {
+      title: stateLabel(state) || "all",
+      path: `/jobs?${new URLSearchParams(state ? [...others, ["state", state]] : others)}`,
+      isCurrent: (query.get("state") ?? "") === state,
+      count: isCounted && COUNTED.includes(state) ? chosen.reduce((sum, queue) => sum + queue.counts[state], 0) : null,
+    };
+  };
+  return tabs("States", ["", ...STATES].map(tab));
+}
+
 const progress = ({ all, left }) =>
   h(
     "p",
@@ -143,7 +154,6 @@ function turn(query, tools, after) {
 function filters(data, query, { go }) {
   const change = (event) => {
     const fields = new FormData(event.currentTarget.form ?? event.currentTarget);
-    pages = [];
     const wanted = new URLSearchParams(
       [...fields].filter(([, value]) => value).map(([name, value]) => [name, String(value)]),
     ).toString();
@@ -164,7 +174,7 @@ function filters(data, query, { go }) {
         options.map(([value, text]) => h("option", { value, selected: (query.get(name) ?? "") === value }, text)),
       ),
     );
-  const queues = [...new Set([...data.queues, ...query.getAll("queue")])].sort();
+  const queues = [...new Set([...data.queues.map((queue) => queue.name), ...query.getAll("queue")])].sort();
   const more = FIELDS.some(([name]) => query.get(name)) || query.get("last");
   return h(
     "form",
@@ -182,7 +192,7 @@ function filters(data, query, { go }) {
       }),
     ),
     query.get("error") ? h("input", { type: "hidden", name: "error", value: query.get("error") }) : null,
-    choice("state", "State", [["", "any"], ...STATES.map((state) => [state, stateLabel(state)])]),
+    query.getAll("state").map((value) => h("input", { type: "hidden", name: "state", value })),
     choice("queue", "Queue", [["", "all"], ...queues.map((name) => [name, name])]),
     h(
       "details",
@@ -330,7 +340,7 @@ function list(jobs, { draw, refresh }) {
             "small",
             null,
             job.args,
-            job.tags.map((tag) => [" ", h("span", { class: "badge" }, tag)]),
+            job.tags.map((tag) => [" ", h("span", { class: "count" }, tag)]),
           ),
         ],
       ],

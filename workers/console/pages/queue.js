@@ -3,11 +3,11 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { activityTable } from "./activity.js";
-import { absoluteTime, badge, link, pageHeader, section } from "./components.js";
+import { absoluteTime, badge, facts, link, pageHeader, section } from "./components.js";
 import { errorTable } from "./errors.js";
 import { formatNumber, limitText } from "./format.js";
 import { pauseButton, STATES } from "./queues.js";
-import { functionTable, lastDay, workersText } from "./statistics.js";
+import { functionTable, lastDay, workerLinks } from "./statistics.js";
 
 export const topic = "all";
 export const title = ({ name }) => `Queue ${name}`;
@@ -44,20 +44,14 @@ export function view({ queue, statistics, functions, groups, records, limit }, r
     );
   return [
     pageHeader(title(route), pauseButton(queue, refresh)),
-    h(
-      "div",
-      null,
-      Object.entries(queue.shut).map(closed),
-      h(
-        "p",
-        null,
-        STATES.map(([state, word], at) => [
-          at ? " · " : "",
-          link(`/jobs?queue=${queue.name}&state=${state}`, `${formatNumber(queue.counts[state])} ${word}`),
-        ]),
-      ),
-      workersText(statistics.workers),
-      limit ? h("p", null, `Limit: ${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`) : null,
+    Object.entries(queue.shut).map(closed),
+    facts(
+      ...STATES.map(([state, word]) => [
+        word,
+        link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])),
+      ]),
+      ["Workers", workerLinks(statistics.workers)],
+      ["Limit", limit && `${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`],
     ),
     lastDay(statistics),
     groups.length ? section("Failures", errorTable(groups)) : null,

@@ -66,5 +66,5 @@ export const functionTable = (functions) =>
 /** Names as links, with commas. */
 export const links = (names, pathOf) => names.map((name, at) => [at ? ", " : "", link(pathOf(name), name)]);
 
-export const workersText = (workers) =>
-  h("p", null, workers.length ? ["Workers: ", links(workers, () => "/workers")] : "No living worker runs it.");
+export const workerLinks = (workers) =>
+  workers.length ? links(workers, () => "/workers") : "No living worker runs it.";
