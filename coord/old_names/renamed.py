@@ -179,7 +179,7 @@ RENAMED: dict[str, str] = {
     "coord.workers.worker.session": (
         "WorkerSession.started=on_started WorkerSession.reported=on_progress "
         "WorkerSession.asked=on_flow_message WorkerSession.said=on_log "
-        "WorkerSession.ended=on_outcome WorkerSession.returned=on_returned "
+        "WorkerSession.ended=on_outcomes WorkerSession.returned=on_returned "
         "WorkerSession.room=on_capacity WorkerSession.fetched=on_fetched "
         "WorkerSession.freed=release_ops WorkerSession.settled=on_settled "
         "WorkerSession.wanted=plan_claims WorkerSession.tell_stacks=publish_stacks "

@@ -18,7 +18,7 @@ def escaped(text: str) -> str:
 
 def escaped_for(stream: TextIO | None, data: bytes) -> bytes:
     """Return UTF-8 to write to a stream: as `escaped` does if that is a terminal."""
-    if _ENCODED_CONTROLS.search(data) is None or not _is_terminal(stream):
+    if not _is_terminal(stream):
         return data
     return _ENCODED_CONTROLS.sub(lambda found: b"\\x%02x" % found[0][-1], data)
 

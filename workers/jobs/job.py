@@ -7,7 +7,6 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from itertools import repeat
 from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
@@ -56,7 +55,7 @@ class JobId(str):
 
     def __new__(cls, queue: str, item: str) -> Self:
         """Return the id of the job `item` in `queue`."""
-        made = super().__new__(cls, f"{queue}:{item}")
+        made = str.__new__(cls, f"{queue}:{item}")
         made.queue, made.item = queue, item
         return made
 
@@ -408,7 +407,10 @@ def is_json(found: object) -> bool:
     if type(found) in _ALWAYS_JSON:
         return True
     if isinstance(found, dict):
-        return all(map(isinstance, found, repeat(str))) and all(map(is_json, found.values()))
+        for key, value in found.items():
+            if not (isinstance(key, str) and (type(value) in _ALWAYS_JSON or is_json(value))):
+                return False
+        return True
     if isinstance(found, float):
         return math.isfinite(found)
     if isinstance(found, list | tuple):

@@ -38,8 +38,10 @@ class StatisticsWriter:
         self._unwritten: set[int] = set()
         self._has_news = asyncio.Event()
 
-    def attempt(self, queue: str, job: Job, started_unix_ms: int, ended_unix_ms: int) -> Counts:
-        """Count the times of an attempt; return the counts in which the caller notes its result."""
+    def attempt(
+        self, queue: str, job: Job, started_unix_ms: int, ended_unix_ms: int, count: int = 1
+    ) -> Counts:
+        """Count the times of `count` like attempts; the caller adds their result to the counts."""
         # Never an earlier period, whose key would be overwritten with less.
         period = self._newest = max(self._newest, ended_unix_ms // PERIOD_MS)
         if period not in self._unwritten:
@@ -50,10 +52,10 @@ class StatisticsWriter:
             counts = known.setdefault((queue, name), Counts(queue, name))
         if started_unix_ms:
             bucket = bucket_of(ended_unix_ms - started_unix_ms)
-            counts.runs[bucket] = counts.runs.get(bucket, 0) + 1
+            counts.runs[bucket] = counts.runs.get(bucket, 0) + count
             if job.created_unix_ms and not (job.tries or job.snoozes):
                 bucket = bucket_of(started_unix_ms - max(job.created_unix_ms, job.due_unix_ms))
-                counts.waits[bucket] = counts.waits.get(bucket, 0) + 1
+                counts.waits[bucket] = counts.waits.get(bucket, 0) + count
         return counts
 
     async def run(self, places: KeyLayout) -> None:

@@ -22,7 +22,6 @@ from coord.workers.worker.child_pool import IN_CHILD, ChildPool, RunTimes
 from coord.workers.worker.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.settings import PoolSettings
 
-_LENGTH_BYTES = 4
 Place = Callable[[Execution], Awaitable[object]]
 """Runs a function that is not a coroutine, and returns its result."""
 
@@ -30,7 +29,7 @@ Place = Callable[[Execution], Awaitable[object]]
 class _NoPace(RunTimes):
     """Learns nothing, so that what is claimed does not depend on real time."""
 
-    def record(self, name: str, took_us: int) -> None:
+    def record(self, name: str, took_us: float, count: int = 1) -> None:
         """Ignore a run time."""
 
 
@@ -106,7 +105,7 @@ class InlineChild(ChildProcess):
 
     def _on_message(self, message: FromChild) -> None:
         if not self._over.done():
-            self._take(pack(message)[_LENGTH_BYTES:])
+            self._receive(pack(message))
 
 
 class InlineChannel(Channel):

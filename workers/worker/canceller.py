@@ -3,7 +3,7 @@
 A durable function that has begun is asked to undo its work. Any other job is aborted.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.durable import AT_ONCE, UNDO, decode_act, mark_of
@@ -37,20 +37,23 @@ class Canceller:
         """Apply requests as they arrive, until cancelled."""
         await self._cancels.follow(self._on_request)
 
-    def check(self, held: HeldJob, fetched: Fetched) -> None:
-        """Apply a request that was made before the job was claimed."""
-        if fetched.cancels:
-            held.cancel_reason = fetched.cancels.get(str(held.id))
-        if self._cancels.requests.keys and (reason := self._cancels.reason(held.id)) is not None:
-            held.cancel_reason = reason
-        if held.cancel_reason is not None and self._may_undo(held, held.cancel_reason):
-            self._undo(held, held.cancel_reason)
-            held.cancel_reason = None
+    def check(self, jobs: Iterable[HeldJob], fetched: Fetched) -> None:
+        """Apply the requests that were made before these jobs were claimed."""
+        if not (fetched.cancels or self._cancels.requests.keys):
+            return
+        for held in jobs:
+            if (reason := self._cancels.reason(held.id)) is None:
+                reason = fetched.cancels.get(held.id)
+            if reason is not None and self._may_undo(held, reason):
+                self._undo(held, reason)
+            else:
+                held.cancel_reason = reason
 
     def _on_request(self, job: str, reason: str) -> None:
         # Only the newest claim counts: the verdicts on earlier claims of the same job are already
         # on their way.
-        found = [held for held in self._held if held.id == job.removeprefix(UNDO)]
+        wanted = job.removeprefix(UNDO)
+        found = [held for held in self._held if held.id == wanted]
         if not found:
             return
         if job.startswith(UNDO):

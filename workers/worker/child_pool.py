@@ -7,10 +7,13 @@ killed. A call of a batch function is given like one job; the owner hears only o
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Container, Iterator, Sequence
+import heapq
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import groupby, repeat
+from operator import attrgetter
 from typing import Protocol
 
 import structlog
@@ -41,7 +44,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
-from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, HeldJob
+from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, Answer, HeldJob
 from coord.workers.worker.settings import PoolSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
@@ -72,11 +75,11 @@ class RunTimes:
         self._by_name_us: dict[str, float] = {}
         self._all_us = float("inf")
 
-    def record(self, name: str, took_us: int) -> None:
-        """Add the run time of one job."""
-        self._by_name_us[name] = _mean(self._by_name_us.get(name), took_us)
+    def record(self, name: str, took_us: float, count: int = 1) -> None:
+        """Add the mean run time of `count` jobs."""
+        self._by_name_us[name] = _mean(self._by_name_us.get(name), took_us, count)
         known = None if self._all_us == float("inf") else self._all_us
-        self._all_us = _mean(known, took_us)
+        self._all_us = _mean(known, took_us, count)
 
     def depth(self, name: str) -> int:
         """Return how many jobs a child may have that runs a job of this name; 1 or more."""
@@ -90,17 +93,17 @@ class RunTimes:
         return min(AHEAD_IN_WORKER_MAX, int(slots * AHEAD_IN_WORKER_US / max(self._all_us, 1.0)))
 
 
-def _mean(before_us: float | None, took_us: int) -> float:
+def _mean(before_us: float | None, took_us: float, count: int) -> float:
     if before_us is None:
         return float(took_us)
-    return before_us + _WEIGHT * (took_us - before_us)
+    return took_us + (1 - _WEIGHT) ** count * (before_us - took_us)
 
 
 class PoolOwner(Protocol):
     """Gives jobs to the pool, and is told their outcomes."""
 
-    def on_outcome(self, held: HeldJob, outcome: Outcome) -> None:
-        """Called when an attempt has ended."""
+    def on_outcomes(self, answers: Sequence[Answer]) -> None:
+        """Called when attempts have ended."""
         ...
 
     def on_started(self, held: HeldJob) -> None:
@@ -282,22 +285,20 @@ class ChildPool:
 
         It stops at the first job without room, so that no later job overtakes it.
         """
-        given = 0
-        messages: dict[ChildProcess, list[RunJob]] = {}
-        for held in backlog:
-            child = self._room_for(held.job, messages)
-            if child is None:
-                break
-            messages.setdefault(child, []).append(self._assign(held, child))
-            given += 1
-        for child, runs in messages.items():
+        given: defaultdict[ChildProcess, list[RunJob]] = defaultdict(list)
+        now_unix_ms = self._timer.now_unix_ms()
+        for held, child in self._placed(backlog):
+            given[child].append(self._assign(held, child, now_unix_ms))
+        for child, runs in given.items():
+            if child.concurrent or len(child.assigned) == len(runs):
+                child.busy_since_s = asyncio.get_running_loop().time()
             child.send(runs)
-        return given
+        return sum(map(len, given.values()))
 
     def cancel(self, held: HeldJob, reason: str) -> None:
         """Ask a child to cancel a job; kill it if the job still runs after the grace time.
 
-        Then `owner.on_outcome` is called; if the job had not started, `owner.on_returned`. A call
+        Then `owner.on_outcomes` is called; if the job had not started, `owner.on_returned`. A call
         of a batch function is treated like this only once none of its jobs is wanted any more.
         """
         child = self._child_of(held)
@@ -309,7 +310,8 @@ class ChildPool:
                 self.cancel(call, reason)
             return
         # If the job has not started, the first message takes it back and the second has no effect.
-        child.send([Recall(), Cancel(held.run, reason)])
+        recall = [] if child.concurrent else [Recall()]
+        child.send([*recall, Cancel(held.run, reason)])
         self._kill_after_grace(held, f"cancelled: {reason}")
 
     def announce_stop(self) -> None:
@@ -319,7 +321,7 @@ class ChildPool:
                 child.send([Recall(), Stopping()])
 
     def interrupt(self) -> None:
-        """Interrupt the jobs that still run after `announce_stop`; `owner.on_outcome` is called."""
+        """Interrupt jobs that still run after `announce_stop`; `owner.on_outcomes` is called."""
         for child in self._children:
             for held in child.assigned.values():
                 if not held.is_overdue:  # else it is cleaning up already
@@ -344,17 +346,20 @@ class ChildPool:
             self._reports.append(Lost(str(held.id), held.kv.value, attempt, cause, is_fatal))
             self._send_reports()
 
-    def report_outcome(self, held: HeldJob, state: State, cause: str) -> None:
-        """Tell the application's hooks of a stored outcome, as soon as a child is ready."""
-        if self.application.handles_outcomes and held.job.name != NO_JOB:
-            took_ms = held.started_unix_ms and self._timer.now_unix_ms() - held.started_unix_ms
+    def report_outcomes(self, jobs: Sequence[HeldJob], state: State, cause: str) -> None:
+        """Tell the application's hooks of stored outcomes, as soon as a child is ready."""
+        if not self.application.handles_outcomes:
+            return
+        now_unix_ms = self._timer.now_unix_ms()
+        for held in (each for each in jobs if each.job.name != NO_JOB):
+            took_ms = held.started_unix_ms and now_unix_ms - held.started_unix_ms
             attempt = min(held.attempt, held.job.attempts_max)
             self._reports.append(
                 OutcomeStored(
                     str(held.id), held.kv.value, state, attempt, cause, took_ms, held.reported_by
                 )
             )
-            self._send_reports()
+        self._send_reports()
 
     def _send_reports(self) -> None:
         ready = [child for child in self._children if child.is_ready]
@@ -366,7 +371,7 @@ class ChildPool:
             self._reports_sent.set()
 
     def kill_for(self, held: HeldJob, cause: str) -> None:
-        """Kill the child that runs a job; `owner.on_outcome` is called, others are returned."""
+        """Kill the child that runs a job; `owner.on_outcomes` is called, others are returned."""
         if (child := self._child_of(held)) is not None:
             self._kill_for(child, held, cause)
 
@@ -396,53 +401,61 @@ class ChildPool:
                 child.kill(reason)
         return abandoned
 
-    def _room_for(self, job: Job, chosen: Container[ChildProcess]) -> ChildProcess | None:
-        """Return a child that has room for a job; those in `chosen` already get some now."""
-        wanted = self.functions.get(job.name, IN_CHILD)
-        slots = self._settings.slots
-        if wanted != IN_CHILD:
-            hosts = [child for child in self._children if child.concurrent and child.is_ready]
-            return hosts[0] if hosts and self.running < slots else None
-        best: ChildProcess | None = None
-        for child in self._children:
-            if child.concurrent or not child.is_ready:
-                continue
-            if best is None or len(child.assigned) < len(best.assigned):
-                best = child
-                if not best.assigned:
-                    break
-        if best is None or self._limit_reached(best):
-            return None
-        if not best.assigned:
-            return best if self.running < slots else None
-        if job.name in self.application.batches or isinstance(best.head, HeldCall):
-            return None  # how long a call takes depends on its size
-        if job.expires_unix_ms and not job.was_started and self._expires_soon(job):
-            return None  # a child does not look at the time of a job that has waited in it
-        depth = min(self._pace.depth(job.name), *self._depths(best))
-        # Refill a child only when it is half empty, with several jobs at once: this needs fewer
-        # messages.
-        most = depth if best in chosen else max(1, depth // 2)
-        return best if len(best.assigned) < most else None
+    def _placed(self, backlog: Iterator[HeldJob]) -> Iterator[tuple[HeldJob, ChildProcess]]:
+        """Yield jobs with their children; each must be assigned before the next is asked for."""
+        depths: dict[ChildProcess, int] = {}
+        for _, alike in groupby(backlog, attrgetter("job.name", "job.expires_unix_ms")):
+            room = None
+            for held in alike:
+                room = room or self._room_for(held.job, depths)
+                if (child := next(room, None)) is None:
+                    return
+                yield held, child
+
+    def _room_for(self, job: Job, depths: dict[ChildProcess, int]) -> Iterator[ChildProcess]:
+        """Yield a child for each job like this one that there is room for, the emptiest first.
+
+        `depths` keeps how many jobs those children may have that are being filled.
+        """
+        free = self._settings.slots - self.running
+        concurrent = self.functions.get(job.name, IN_CHILD) != IN_CHILD
+        ready = [each for each in self._children if each.concurrent is concurrent and each.is_ready]
+        if concurrent:
+            yield from repeat(ready[0], free) if ready else ()
+            return
+        own_depth = 1 if self._expires_soon(job) else self._depth(job.name)
+        loads = sorted((len(child.assigned), at, child) for at, child in enumerate(ready))
+        while loads:
+            load, at, child = loads[0]
+            if child not in depths:
+                names = {held.job.name for held in child.assigned.values()}
+                depths[child] = min(map(self._depth, {job.name, *names}))
+                if load and load >= depths[child] // 2:
+                    return  # it is refilled when it is half empty, which needs fewer messages
+            if own_depth < depths[child]:
+                depths[child] = own_depth
+            free -= not load
+            if load >= depths[child] or (free < 0 and not load) or self._limit_reached(child):
+                return
+            yield child
+            heapq.heapreplace(loads, (load + 1, at, child))
+
+    def _depth(self, name: str) -> int:
+        # How long a call of a batch function takes depends on its size.
+        return 1 if name in self.application.batches else self._pace.depth(name)
 
     def _expires_soon(self, job: Job) -> bool:
-        return job.expires_unix_ms - self._timer.now_unix_ms() < IN_CHILD_MS_MAX
+        """Tell whether a job may expire while it waits in a child, which would not notice."""
+        return 0 < job.expires_unix_ms < self._timer.now_unix_ms() + IN_CHILD_MS_MAX
 
     def _limit_reached(self, child: ChildProcess) -> bool:
-        most = self._settings.jobs_per_child_max
-        return bool(most) and child.ended + len(child.assigned) >= most
+        return 0 < self._settings.jobs_per_child_max <= child.ended + len(child.assigned)
 
-    def _depths(self, child: ChildProcess) -> tuple[int, ...]:
-        names = {held.job.name for held in child.assigned.values()}
-        return tuple(self._pace.depth(name) for name in names)
-
-    def _assign(self, held: HeldJob, child: ChildProcess) -> RunJob:
-        self._runs += 1
-        held.run = self._runs
+    def _assign(self, held: HeldJob, child: ChildProcess, now_unix_ms: int) -> RunJob:
+        held.run = self._runs = self._runs + 1
         held.is_restartable = held.job.name not in child.application.not_restartable
         if child.concurrent or not child.assigned:
-            child.busy_since_s = asyncio.get_running_loop().time()
-            self._start_clock(held)
+            self._start_clock(held, now_unix_ms)
         child.assigned[held.run] = held
         return self._assign_members(held) if isinstance(held, HeldCall) else run_of(held)
 
@@ -464,8 +477,8 @@ class ChildPool:
         if call.call_off(held):
             self._end_overdue(child, call)
 
-    def _start_clock(self, held: HeldJob) -> None:
-        held.started_unix_ms = self._timer.now_unix_ms()
+    def _start_clock(self, held: HeldJob, now_unix_ms: int) -> None:
+        held.started_unix_ms = now_unix_ms
         limit_ms = held.job.hard_limit_ms
         if limit_ms:
             cause = f"hard limit of {limit_ms} ms exceeded"
@@ -505,7 +518,7 @@ class ChildPool:
             others.remove(other)
             other.stop_clocks()
             why = NOT_RESTARTED.format(f"its process was killed for {held.id}")
-            self._notify_ended(other, Failed(other.run, 0, why, is_lost=True))
+            self._notify_ended([(other, Failed(other.run, 0, why, is_lost=True))])
         self._return(others)
 
     def _child_of(self, held: HeldJob) -> ChildProcess | None:
@@ -542,39 +555,52 @@ class ChildPool:
                 self._spawn_child(concurrent)
         self._notify_capacity()
 
-    def on_answered(self, child: ChildProcess, held: HeldJob, outcome: Outcome) -> None:
+    def on_answered(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
         """See ChildOwner."""
-        held.stop_clocks()
-        self._pace.record(held.job.name, outcome.took_us)
-        head = child.head
-        if head is not None and not child.concurrent:
-            self._start_clock(head)
-        if isinstance(outcome, Failed) and outcome.is_misfit and self._is_outdated(child, held.job):
-            # Its refusal would count against the newer code, which would then never get the job.
+        now_unix_ms = self._timer.now_unix_ms()
+        if not child.concurrent and (head := child.head) is not None:
+            self._start_clock(head, now_unix_ms)
+        times_us: defaultdict[str, list[int]] = defaultdict(list)
+        outdated: list[HeldJob] = []
+        must_retire = self._limit_reached(child) and not child.assigned
+        for held, outcome in answers:
+            held.started_unix_ms = held.started_unix_ms or now_unix_ms
+            times_us[held.job.name].append(outcome.took_us)
+            if held.clocks:
+                held.stop_clocks()
+            if type(held) is HeldCall:
+                must_retire |= held.spoils_child
+            if type(outcome) is Failed:
+                must_retire |= outcome.replace
+                if outcome.is_misfit and self._is_outdated(child, held.job):
+                    outdated.append(held)
+        for name, each in times_us.items():
+            self._pace.record(name, sum(each) / len(each), len(each))
+        if must_retire or outdated:
             self._retire(child)
-            self._return([held])
-            return
-        must_recycle = self._limit_reached(child) and not child.assigned
-        is_over = isinstance(outcome, Failed) and outcome.replace
-        if must_recycle or is_over or (isinstance(held, HeldCall) and held.spoils_child):
-            self._retire(child)
-        elif outcome.rss_bytes and not child.retiring:
+        elif self._settings.child_memory_bytes_max and not child.retiring:
+            held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
             self._retire_if_grown(child, held, outcome.rss_bytes)
-        self._notify_ended(held, outcome)
+        # The refusal of outdated code would count against the newer, which would never get the job.
+        self._notify_ended([each for each in answers if each[0] not in outdated])
+        self._return(outdated)
 
     def _is_outdated(self, child: ChildProcess, job: Job) -> bool:
         """Whether a later child has imported another declaration of the job's function."""
         return child.application.parameters.get(job.name) != self.known.functions.get(job.name)
 
-    def _notify_ended(self, held: HeldJob, outcome: Outcome) -> None:
-        if not isinstance(held, HeldCall):
-            if self.owner is not None:
-                self.owner.on_outcome(held, outcome)
-            return
-        self.calls.remove(held)
+    def _notify_ended(self, answers: Sequence[Answer]) -> None:
+        if self.calls:
+            answers = [each for answer in answers for each in self._end_call(*answer)]
         if self.owner is not None:
-            for member, own in held.ended(outcome):
-                self.owner.on_outcome(member, own)
+            self.owner.on_outcomes(answers)
+
+    def _end_call(self, held: HeldJob, outcome: Outcome) -> list[Answer]:
+        """Return the answers of the members of a call; for a job, its own."""
+        if not isinstance(held, HeldCall):
+            return [(held, outcome)]
+        self.calls.remove(held)
+        return list(held.ended(outcome))
 
     def on_started(self, held: HeldJob) -> None:
         """See ChildOwner."""
@@ -626,7 +652,7 @@ class ChildPool:
                 has_crashed=not child.killed_for,
                 is_shared=is_shared,
             )
-            self._notify_ended(held, lost)
+            self._notify_ended([(held, lost)])
         if not child.concurrent:
             self._return(jobs[1:])
         if not self._stopping:

@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 from asyncio.subprocess import PIPE
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Protocol, cast
 
@@ -26,6 +26,7 @@ from coord.workers.child_protocol import (
     Failed,
     Frames,
     FramingError,
+    FromChild,
     FromFlow,
     JobEvent,
     Loaded,
@@ -43,7 +44,7 @@ from coord.workers.child_protocol import (
     pack,
 )
 from coord.workers.worker.held_call import HeldCall
-from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.held_job import Answer, HeldJob
 from coord.workers.worker.loop_watch import LoopAction, LoopWatch
 
 log = structlog.get_logger("workers")
@@ -61,8 +62,8 @@ class ChildOwner(Protocol):
         """The child has imported the application and reported its functions."""
         ...
 
-    def on_answered(self, child: "ChildProcess", held: HeldJob, outcome: Outcome) -> None:
-        """An attempt has ended."""
+    def on_answered(self, child: "ChildProcess", answers: Sequence[Answer]) -> None:
+        """Attempts have ended, in this order."""
         ...
 
     def on_started(self, held: HeldJob) -> None:
@@ -261,8 +262,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._echo.write(escaped_for(sys.stderr, data))
             return
         try:
-            for body in self._frames.feed(data):
-                self._take(body)
+            self._receive(data)
         except (FramingError, msgspec.MsgspecError) as error:
             self.kill(f"it sent invalid data: {error}")
         if self.retiring:
@@ -303,19 +303,35 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.assigned.clear()
         self._owner.on_died(self, jobs, self._autopsy(code))
 
-    def _take(self, body: bytes) -> None:
-        message = from_child.decode(body)
-        if isinstance(message, Outcome):
-            held = self.assigned.pop(message.run, None)
-            if held is None:  # a member of a call; or no longer the job of this killed child
-                if (call := self.call_of(message.run)) is not None:
-                    call.outcomes[message.run] = message
-                return
-            self.ended += 1
+    def _receive(self, data: bytes) -> None:
+        """Handle messages in order; outcomes in a row are passed on together."""
+        outcomes: list[Outcome] = []
+        try:
+            for message in map(from_child.decode, self._frames.feed(data)):
+                if isinstance(message, Outcome):
+                    outcomes.append(message)
+                else:
+                    self._on_outcomes(outcomes)
+                    outcomes.clear()
+                    self._take(message)
+        finally:  # those before invalid data count
+            self._on_outcomes(outcomes)
+
+    def _on_outcomes(self, outcomes: Sequence[Outcome]) -> None:
+        answers: list[Answer] = []
+        for outcome in outcomes:
+            if (held := self.assigned.pop(outcome.run, None)) is not None:
+                answers.append((held, outcome))
+            elif (call := self.call_of(outcome.run)) is not None:  # not if this child was killed
+                call.outcomes[outcome.run] = outcome
+        if answers:
+            self.ended += len(answers)
             self.busy_since_s = asyncio.get_running_loop().time()
             self.output.clear()
-            self._owner.on_answered(self, held, message)
-        elif isinstance(message, JobEvent):
+            self._owner.on_answered(self, answers)
+
+    def _take(self, message: FromChild) -> None:
+        if isinstance(message, JobEvent):
             if message.run in self.assigned:
                 self._on_job_event(self.assigned[message.run], message)
             elif (call := self.call_of(message.run)) and (member := call.member(message.run)):
@@ -347,10 +363,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def _miss(self, recalled: Recalled) -> None:
         """Fail attempts that the child has received but no longer has: their outcome was lost."""
-        for run in [run for run in self.assigned if run <= recalled.last]:
-            if run not in recalled.left:
-                cause = "its process no longer has it, and its outcome was lost"
-                self._owner.on_answered(self, self.assigned.pop(run), Failed(run, 0, cause))
+        for run in sorted(self.assigned.keys() - recalled.left):
+            if run <= recalled.last:
+                lost = Failed(run, 0, "its process no longer has it, and its outcome was lost")
+                self._owner.on_answered(self, [(self.assigned.pop(run), lost)])
 
     def _autopsy(self, code: int | None) -> str:
         if why := self.not_loaded or self.killed_for:

@@ -63,14 +63,17 @@ class Dispatcher:
         self._is_closed = False
         self._sweep_timer: asyncio.TimerHandle | None = None
 
-    def add(self, held: HeldJob) -> None:
-        """Let a job wait for a child, or for the rest of its batch."""
-        if held.job.name in self._pool.application.batches:
-            self._gatherer.add(held)
-        else:
-            held.held_s = asyncio.get_running_loop().time()
-            self.backlog.append(held)
-        self.sweep_later()
+    def add(self, jobs: Sequence[HeldJob]) -> None:
+        """Let jobs wait for a child, or for the rest of their batch."""
+        batches, now_s = self._pool.application.batches, asyncio.get_running_loop().time()
+        for held in jobs:
+            if held.job.name in batches:
+                self._gatherer.add(held)
+            else:
+                held.held_s = now_s
+                self.backlog.append(held)
+        if jobs:
+            self.sweep_later()
 
     def remove(self, held: HeldJob) -> bool:
         """Take a job out; return False if it was not waiting."""
@@ -125,10 +128,8 @@ class Dispatcher:
             return before_start(held, self._name, now_unix_ms) is None
 
         while True:
-            for _ in range(self._pool.give(takewhile(may_start, backlog))):
-                given = backlog.popleft()
-                if self._log_feeds.requests.keys:
-                    self._log_feeds.started(given)
+            count = self._pool.give(takewhile(may_start, backlog))
+            self._on_given([backlog.popleft() for _ in range(count)])
             if not backlog or (ending := before_start(backlog[0], self._name, now_unix_ms)) is None:
                 return
             self._settle(backlog.popleft(), ending)
@@ -144,11 +145,14 @@ class Dispatcher:
         count = self._pool.give(iter(wanted))
         for given in wanted[:count]:
             calls.remove(given)
-            if self._log_feeds.requests.keys:
-                for held in given.members:
-                    self._log_feeds.started(held)
+            self._on_given(given.members)
             self._on_slots_freed()  # its jobs now take only one slot
         return count == len(wanted)
+
+    def _on_given(self, jobs: Sequence[HeldJob]) -> None:
+        if self._log_feeds.requests.keys:
+            for held in jobs:
+                self._log_feeds.started(held)
 
     def _sweep(self) -> None:
         """Take back jobs that wait in children behind long ones; return those waiting too long."""

@@ -9,6 +9,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Coroutine, Iterable, Sequence
 from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from typing import Any
 
 import structlog
@@ -168,12 +170,14 @@ class QueueFetcher:
         move = put_back(self._places, job_id, job, self._worker, token, attempt, readmit=readmit)
         await self._client.txn(move.compare, move.ops)
 
-    def on_claim_ended(self, claim: KeyValue) -> None:
-        """Record that a claim has ended. The same job may have been claimed again since."""
-        self.offers.on_claim_ended(claim_of(claim))
-        held = self._claimer.holding.get(claim.key)
-        if held is not None and held.create_revision == claim.create_revision:
-            self._claimer.let_go(claim.key)
+    def on_claim_ended(self, *claims: KeyValue) -> None:
+        """Record that claims have ended. The same jobs may have been claimed again since."""
+        self.offers.on_claim_ended(*map(claim_of, claims))
+        holding = self._claimer.holding
+        for claim in claims:
+            held = holding.get(claim.key)
+            if held is not None and held.create_revision == claim.create_revision:
+                self._claimer.let_go(claim.key)
         self.changed.set()
 
     def claiming(self, limit: int) -> Txn:
@@ -486,17 +490,18 @@ class Fetcher:
         for source in self._sources.values():
             source.left.has_room.set()
 
-    def on_claim_ended(self, queue: str, claim: KeyValue) -> None:
-        """Record that a claim has ended."""
-        self._sources[queue].on_claim_ended(claim)
+    def on_claim_ended(self, queue: str, *claims: KeyValue) -> None:
+        """Record that claims in a queue have ended."""
+        self._sources[queue].on_claim_ended(*claims)
 
     def release_ops(self, jobs: Iterable[HeldJob]) -> list[TxnOp]:
         """Return operations for the ends of claims: slots that were offered are offered again."""
         count = self._offered()
         return [
             step
-            for held in jobs
-            if (offers := self._sources[held.id.queue].offers).is_in_use
+            for queue, some in groupby(jobs, attrgetter("id.queue"))
+            if (offers := self._sources[queue].offers).is_in_use
+            for held in some
             for step in offers.settling(claim_of(held.kv), count)
         ]
 

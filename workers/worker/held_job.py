@@ -152,6 +152,9 @@ class HeldJob:
         )
 
 
+Answer = tuple[HeldJob, Outcome]
+
+
 class End(msgspec.Struct, frozen=True):
     """The job has ended."""
 
@@ -288,8 +291,8 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return dead_letter(
             held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms
         )
-    is_new = held.attempt == 1 and not (job.was_started or held.was_aborted)
-    if is_new and 0 < job.expires_unix_ms <= now_unix_ms:
+    is_late = 0 < job.expires_unix_ms <= now_unix_ms
+    if is_late and held.attempt == 1 and not (job.was_started or held.was_aborted):
         cause = "not started in time"
         return End(_ending(held, State.EXPIRED, worker, now_unix_ms, cause=cause))
     return None
@@ -338,7 +341,7 @@ def _ending(
     return JobOutcome(
         state=state,
         name=job.name,
-        token=held.token,
+        token=held.kv.create_revision,
         attempt=held.attempt if held.started_unix_ms or state is State.DEAD else 0,
         worker=worker,
         result=result,

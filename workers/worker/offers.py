@@ -139,10 +139,11 @@ class Offers:
         """Return the operation that deletes all offers."""
         return ops.delete(self._at.free_of(self._worker), prefix=True)
 
-    def on_claim_ended(self, claim: Claim) -> None:
-        """Record that a claim has ended, so that its slot is free."""
-        self._used.pop(claim, None)
-        self._freed.pop(claim, None)
+    def on_claim_ended(self, *claims: Claim) -> None:
+        """Record that claims have ended, so that their slots are free."""
+        for slots in filter(None, (self._used, self._freed)):
+            for claim in claims:
+                slots.pop(claim, None)
 
     async def follow(self, take: Take) -> None:
         """Pass on each job that is handed over, as its claimed key, until cancelled."""

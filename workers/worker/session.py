@@ -3,6 +3,8 @@
     fetcher -> dispatcher -> child pool -> committer
     claims     backlog       runs          writes the verdict
 
+Jobs pass from part to part in batches, as they were claimed or answered; one job is a batch of one.
+
 Verdicts are sent until the session ends, even after a long outage of the cluster. When the session
 is lost, the running jobs are killed, because the cluster has given them to other workers. When the
 worker is told to stop, running jobs may continue for a grace time; after that they are interrupted,
@@ -11,8 +13,9 @@ have some time to clean up, and return to the queue.
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Coroutine, Iterator, Sequence
+from collections.abc import Collection, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import groupby
 
 import structlog
 
@@ -20,7 +23,6 @@ from coord.client.tasks import join
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
@@ -52,6 +54,7 @@ from coord.workers.worker.grace_period import wait_for_jobs
 from coord.workers.worker.held_job import (
     LOST,
     NO_JOB,
+    Answer,
     Claim,
     Draw,
     End,
@@ -75,7 +78,7 @@ from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.start_reports import StartReports
 from coord.workers.worker.subscriptions import Subscriptions
-from coord.workers.worker.telemetry import WorkerCounters, count_attempt, log_verdict
+from coord.workers.worker.telemetry import WorkerCounters, count_attempts, group_alike, log_verdicts
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 
 STACKS_S = 0.3  # time for the children to write their stacks
@@ -294,8 +297,16 @@ class WorkerSession:
 
     def on_fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
         """Add the claimed jobs."""
-        for kv in fetched.kvs:
-            self._accept(source, kv, fetched)
+        jobs = self._accept(source.queue, fetched)
+        self._canceller.check(jobs, fetched)
+        for is_staged, some in groupby(
+            jobs, lambda held: held.job.group != "" and held.job.is_staged
+        ):
+            if is_staged and self._claiming:
+                for held in some:
+                    self._stops.check(held)
+            else:
+                self._queue(some)
         if self._pool.application.batches:
             self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
             self._gatherer.recheck()
@@ -303,33 +314,33 @@ class WorkerSession:
         self._dispatcher.dispatch()
         self._committer.flush_soon()
 
-    def _accept(self, source: QueueFetcher, kv: KeyValue, fetched: Fetched) -> None:
-        if (found := self._held.get(claim_of(kv))) is not None:
-            # This job was handed over to us or left for us, and the look-up after a lost answer
-            # found it again.
-            self._count_taken(found, fetched)
-            return
-        job_id = JobId(source.queue, kv.key.rpartition(b"/")[2].decode())
-        job = decode_job(kv.value)
-        if job is None:
-            job = Job(NO_JOB, {"value": kv.value}, attempts_max=1)
-        held = HeldJob(job_id, kv, job, job.tries + kv.claims)
-        if kv.claims > 1 or job.lost:
-            held.record_losses()
-            if held.losses > 0 and job.name != NO_JOB:  # earlier ones were told when they happened
-                is_fatal = held.attempt > job.attempts_max
-                self._pool.report_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
-        self._held[claim_of(kv)] = held
-        self._count_taken(held, fetched)
-        self._canceller.check(held, fetched)
-        if job.group and job.is_staged and self._claiming:
-            self._stops.check(held)
-        else:
-            self._queue(held)
+    def _accept(self, queue: str, fetched: Fetched) -> list[HeldJob]:
+        """Hold the claimed jobs, and return those that are new.
+
+        The look-up after a lost answer also finds jobs that were handed over or left for us.
+        """
+        jobs = []
+        for kv in fetched.kvs:
+            if (held := self._held.get(claim := claim_of(kv))) is None:
+                job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode())
+                job = decode_job(kv.value) or Job(NO_JOB, {"value": kv.value}, attempts_max=1)
+                held = self._held[claim] = HeldJob(job_id, kv, job, job.tries + kv.claims)
+                jobs.append(held)
+                if kv.claims > 1 or job.lost:
+                    self._record_losses(held)
+            if fetched.taken is not None and held.taken is None:
+                held.taken = fetched.taken
+                self._taken += 1
+        return jobs
+
+    def _record_losses(self, held: HeldJob) -> None:
+        held.record_losses()
+        if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
+            is_fatal = held.attempt > held.job.attempts_max
+            self._pool.report_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
 
     def _queue_all(self, jobs: Sequence[HeldJob]) -> None:
-        for held in jobs:
-            self._queue(held)
+        self._queue(jobs)
         self._dispatcher.dispatch()
         if self._pool.application.batches:  # jobs that were gathered have left their slots
             self._gatherer.recheck()
@@ -339,23 +350,25 @@ class WorkerSession:
         self._fetcher.on_capacity()
         self._committer.flush_soon()
 
-    def _count_taken(self, held: HeldJob, fetched: Fetched) -> None:
-        if fetched.taken is not None and held.taken is None:
-            held.taken = fetched.taken
-            self._taken += 1
-
-    def _queue(self, held: HeldJob) -> None:
-        """Put a job into the backlog for the children, unless it must not be started."""
-        verdict: Verdict | None = before_start(held, self._name, self._timer.now_unix_ms())
-        if verdict is None and (held.needs_token or not self._claiming):
-            verdict = PutBack()
-        if verdict is not None:
+    def _queue(self, jobs: Iterable[HeldJob]) -> None:
+        """Put jobs into the backlog for the children, but for those that must not be started."""
+        now_unix_ms = self._timer.now_unix_ms()
+        startable: list[HeldJob] = []
+        verdicts: list[tuple[HeldJob, Verdict]] = []
+        for (name, *args), alike in groupby(jobs, lambda held: (held.job.name, *held.job.args)):
+            fault = self._pool.known.fault(name, args)
+            for held in alike:
+                if (ending := before_start(held, self._name, now_unix_ms)) is not None:
+                    verdicts.append((held, ending))
+                elif held.needs_token or not self._claiming:
+                    verdicts.append((held, PutBack()))
+                elif fault:
+                    self._refuse(held, fault)
+                else:
+                    startable.append(held)
+        self._dispatcher.add(startable)
+        for held, verdict in verdicts:  # last, because one may stop the pipeline of the others
             self._settle(held, verdict)
-            return
-        if fault := self._pool.known.fault(held.job.name, held.job.args):
-            self._refuse(held, fault)
-            return
-        self._dispatcher.add(held)
 
     def _refuse(self, held: HeldJob, why: str, refused: Collection[str] = ()) -> None:
         """Decide what happens to a job this worker cannot run, once it is known who else can."""
@@ -409,30 +422,42 @@ class WorkerSession:
         self._dispatcher.dispatch()
         self._committer.flush_soon()
 
-    def on_outcome(self, held: HeldJob, outcome: Outcome) -> None:
-        """Decide on a verdict and send it."""
-        if isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
-            parameters = self._pool.known.functions.get(held.job.name)
-            before = held.taken[0].refused if held.taken is not None else ()
-            refused = {*before, parameters.types} if parameters is not None else before
-            self._refuse(held, outcome.cause, refused)
-            return
+    def on_outcomes(self, answers: Sequence[Answer]) -> None:
+        """Decide on the verdicts of attempts, and send them."""
         now_unix_ms = self._timer.now_unix_ms()
+        finished = []
+        for held, outcome in answers:
+            if isinstance(outcome, Finished):
+                finished.append(held)
+                self._settle(held, judge(held, outcome, self._name, now_unix_ms, self._draw))
+            elif isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
+                self._refuse_misfit(held, outcome)
+            else:
+                self._on_unfinished(held, outcome, now_unix_ms)
+        self._counters.time_all(finished, now_unix_ms)
+        self._dispatcher.dispatch_soon()
+
+    def _refuse_misfit(self, held: HeldJob, outcome: Failed) -> None:
+        parameters = self._pool.known.functions.get(held.job.name)
+        before = held.taken[0].refused if held.taken is not None else ()
+        refused = {*before, parameters.types} if parameters is not None else before
+        self._refuse(held, outcome.cause, refused)
+
+    def _on_unfinished(self, held: HeldJob, outcome: Outcome, now_unix_ms: int) -> None:
+        """Keep what the next run of a job needs, and send the verdict."""
         self._counters.time(held, now_unix_ms)
-        if not isinstance(outcome, Finished):
-            held.record_progress()
-            held.reported_by = outcome.reported_by if isinstance(outcome, Failed) else frozenset()
-            if isinstance(outcome, Snoozed):
-                held.record_output(outcome, self._name, now_unix_ms)
-            if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
-                self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
-            if held.flow is not None and held.flow.left.cancelled is not None:
-                held.cancel_reason = held.flow.left.cancelled
+        held.record_progress()
+        held.reported_by = outcome.reported_by if isinstance(outcome, Failed) else frozenset()
+        if isinstance(outcome, Snoozed):
+            held.record_output(outcome, self._name, now_unix_ms)
+        if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
+            self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
+        if held.flow is not None and held.flow.left.cancelled is not None:
+            held.cancel_reason = held.flow.left.cancelled
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         if isinstance(outcome, Failed) and outcome.had_company:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
         self._settle(held, verdict)
-        self._dispatcher.dispatch_soon()
         if isinstance(outcome, Failed) and outcome.is_lost:
             is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
             if is_fatal or isinstance(verdict, RetryLater):
@@ -455,9 +480,9 @@ class WorkerSession:
         """Put jobs that a child has returned at the front of the backlog."""
         for held in reversed(jobs):
             if held.cancel_reason is not None or held.needs_token or not self._claiming:
-                self._queue(held)  # which ends it, or returns it to the queue
+                self._queue([held])  # which ends it, or returns it to the queue
             elif held.job.name in self._pool.application.batches:
-                self._queue(held)  # for another call
+                self._queue([held])  # for another call
             else:
                 self._dispatcher.backlog.appendleft(held)
         self._dispatcher.dispatch()
@@ -470,30 +495,36 @@ class WorkerSession:
 
     def on_settled(self, results: Sequence[Settlement]) -> None:
         """Forget and count the jobs whose verdicts the store has answered."""
-        for result in results:
-            self._forget(*result)
+        self._settling -= len(results)
+        for jobs, verdict, how in group_alike(results):
+            self._forget(jobs)
+            self._report(jobs, verdict, how)
         self._fetcher.on_capacity()
-
-    def _forget(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
-        self._held.pop(claim_of(held.kv), None)
-        self._starts.discard(held)
-        self._settling -= 1
-        self._taken -= held.taken is not None
-        self._fetcher.on_claim_ended(held.id.queue, held.kv)
-        job = str(held.id)
-        if job in self._reported:
-            self._reported.discard(job)
-            self._reporter.clear(job)
-        log_verdict(self._log, held, verdict, how)
-        self._counters.count(job, verdict, how, is_leaving=not self._claiming)
-        if how is Settled.DONE and self._statistics is not None:
-            count_attempt(self._statistics, held, verdict)
-        if how is Settled.CANCELLED:
-            self._pool.report_outcome(held, State.CANCELLED, held.cancel_reason or "cancelled")
-        elif how is Settled.DONE and isinstance(verdict, End):
-            self._pool.report_outcome(held, verdict.ending.state, verdict.ending.cause)
         if not self._held:
             self._idle.set()
+
+    def _forget(self, jobs: Sequence[HeldJob]) -> None:
+        """Drop all that is kept about some jobs of one queue."""
+        self._fetcher.on_claim_ended(jobs[0].id.queue, *[held.kv for held in jobs])
+        self._starts.discard(jobs)
+        for held in jobs:
+            self._held.pop(claim_of(held.kv), None)
+            self._taken -= held.taken is not None
+            if self._reported and held.id in self._reported:
+                self._reported.discard(held.id)
+                self._reporter.clear(str(held.id))
+
+    def _report(self, jobs: Sequence[HeldJob], verdict: Verdict, how: Settled) -> None:
+        """Pass a group of `group_alike` to the log, the counters and the hooks."""
+        first, is_leaving = jobs[0], not self._claiming
+        log_verdicts(self._log, jobs, verdict, how)
+        self._counters.count(str(first.id), verdict, how, is_leaving=is_leaving, count=len(jobs))
+        if how is Settled.DONE and self._statistics is not None:
+            count_attempts(self._statistics, jobs, verdict)
+        if how is Settled.CANCELLED:
+            self._pool.report_outcomes(jobs, State.CANCELLED, first.cancel_reason or "cancelled")
+        elif how is Settled.DONE and isinstance(verdict, End):
+            self._pool.report_outcomes(jobs, verdict.ending.state, verdict.ending.cause)
 
     def _settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict; the slot of the job is free from now on."""
@@ -529,7 +560,7 @@ class WorkerSession:
             return
         held.cancel_reason = reason
         if self._dispatcher.remove(held):
-            self._queue(held)  # which now ends it
+            self._queue([held])  # which now ends it
         else:
             self._pool.cancel(held, reason)
 

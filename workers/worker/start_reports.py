@@ -6,6 +6,7 @@ admitted at different times cannot start together. A job that ends needs no repo
 
 import asyncio
 import itertools
+from collections.abc import Iterable
 
 import structlog
 
@@ -35,10 +36,11 @@ class StartReports:
         self._unsent[held.kv.key] = held
         self._added.set()
 
-    def discard(self, held: HeldJob) -> None:
-        """Drop the report of a job that is no longer held."""
-        if self._unsent.get(held.kv.key) is held:
-            del self._unsent[held.kv.key]
+    def discard(self, jobs: Iterable[HeldJob]) -> None:
+        """Drop the reports of jobs that need none any more."""
+        for held in jobs if self._unsent else ():
+            if self._unsent.get(held.kv.key) is held:
+                del self._unsent[held.kv.key]
 
     async def send(self) -> None:
         """Send reports as they are added, until cancelled."""
@@ -53,5 +55,4 @@ class StartReports:
                     log.warning("cannot report the start of jobs", error=str(error))
                     await asyncio.sleep(RETRY_S)
                 else:
-                    for each in started:
-                        self.discard(each)
+                    self.discard(started)

@@ -4,6 +4,7 @@ The log has the lines of the worker itself, such as one for each attempt that ha
 output of its children.
 
 Jobs can cause thousands of lines per second, so they are formatted by hand, as plain text or JSON.
+Jobs that differ only in their ids are counted together, and their line is formatted once.
 """
 
 import asyncio
@@ -13,8 +14,10 @@ import math
 import re
 import sys
 import time
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
 from datetime import UTC, datetime
+from itertools import groupby
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -29,7 +32,16 @@ from coord.workers.jobs.headers import trace_id_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.statistics.writer import StatisticsWriter
-from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, RetryLater, Settled, Verdict
+from coord.workers.worker.held_job import (
+    End,
+    HeldJob,
+    Leave,
+    PutBack,
+    RetryLater,
+    Settled,
+    Settlement,
+    Verdict,
+)
 
 _is_plain = re.compile(r"[!-~]+").fullmatch
 _json = msgspec.json.Encoder(enc_hook=str)
@@ -40,6 +52,13 @@ REPEAT_S = 30.0
 _TROUBLES_MAX = 256
 _NUMBERS = re.compile(r"\d+")
 _LEVELS = {State.DEAD: "error"}
+_needs_no_escape = re.compile(r"[A-Za-z0-9_.:-]+").fullmatch
+_EACH_ID = "<job>"
+_reported_facts = attrgetter(
+    "id.queue", "attempt", "started_unix_ms", "job.name", "job.headers", "job.created_unix_ms",
+    "job.due_unix_ms", "job.started_unix_ms", "job.tries", "job.snoozes",
+)  # fmt: skip
+"""All that counters, statistics and the log read of a held job, but for its id."""
 
 
 @define
@@ -69,26 +88,34 @@ class WorkerCounters:
         """Number of failed attempts."""
         return self.retried + self.dead
 
-    def time(self, held: HeldJob, ended_unix_ms: int) -> None:
-        """Record how long an attempt waited and ran.
+    def time(self, held: HeldJob, ended_unix_ms: int, count: int = 1) -> None:
+        """Record how long an attempt waited and ran, or `count` like ones.
 
         Clocks may differ, so negative times count as 0.
         """
         if not held.started_unix_ms:
             return
-        self.run_times.observe(max(0, ended_unix_ms - held.started_unix_ms) / 1000)
+        self.run_times.observe(max(0, ended_unix_ms - held.started_unix_ms) / 1000, count)
         if held.attempt == 1 and not held.job.was_started:
             since_unix_ms = max(held.job.created_unix_ms, held.job.due_unix_ms)
-            self.wait_times.observe(max(0, held.started_unix_ms - since_unix_ms) / 1000)
+            self.wait_times.observe(max(0, held.started_unix_ms - since_unix_ms) / 1000, count)
 
-    def count(self, job: str, verdict: Verdict, how: Settled, *, is_leaving: bool) -> None:
-        """Count one job by its verdict.
+    def time_all(self, jobs: Iterable[HeldJob], ended_unix_ms: int) -> None:
+        """Record the times of attempts that have ended together."""
+        for _, (first, *others) in groupby(jobs, _reported_facts):
+            self.time(first, ended_unix_ms, 1 + len(others))
+
+    def count(
+        self, job: str, verdict: Verdict, how: Settled, *, is_leaving: bool, count: int = 1
+    ) -> None:
+        """Count a job by its verdict.
 
         Args:
             job: the id of the job.
             verdict: the verdict that was sent.
             how: its result.
             is_leaving: whether the worker is stopping, so that returned jobs count as handed back.
+            count: how many jobs it stands for, if it has succeeded; see `group_alike`.
         """
         if how is Settled.STALE:
             self.stale += 1
@@ -103,7 +130,7 @@ class WorkerCounters:
             self.retried += 1
         elif isinstance(verdict, End):
             state = verdict.ending.state
-            self.done += state is State.DONE
+            self.done += count * (state is State.DONE)
             self.dead += state is State.DEAD
             self.cancelled += state is State.CANCELLED
             self.expired += state is State.EXPIRED
@@ -111,16 +138,49 @@ class WorkerCounters:
             self.snoozed += 1
 
 
-def count_attempt(statistics: StatisticsWriter, held: HeldJob, verdict: Verdict) -> None:
-    """Count an attempt that has succeeded or failed, once the store has its verdict."""
+def group_alike(results: Iterable[Settlement]) -> Iterator[tuple[list[HeldJob], Verdict, Settled]]:
+    """Yield jobs with the result of the first: several if they are like successes in a row."""
+    stored, done = Settled.DONE, State.DONE
+
+    def likeness(result: Settlement) -> object:
+        held, verdict, how = result
+        if how is stored and isinstance(verdict, End) and verdict.ending.state is done:
+            return verdict.ending.ended_unix_ms, _reported_facts(held)
+        return held
+
+    for _, group in groupby(results, likeness):
+        alike = list(group)
+        yield [held for held, _, _ in alike], *alike[0][1:]
+
+
+def count_attempts(statistics: StatisticsWriter, jobs: Sequence[HeldJob], verdict: Verdict) -> None:
+    """Count a group of `group_alike` that has succeeded or failed, once the store has that."""
+    held, count = jobs[0], len(jobs)
     queue, job, started_unix_ms = held.id.queue, held.job, held.started_unix_ms
     if isinstance(verdict, End):
         if (ending := verdict.ending).state is State.DONE:
-            statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).done += 1
+            statistics.attempt(
+                queue, job, started_unix_ms, ending.ended_unix_ms, count
+            ).done += count
         elif ending.state is State.DEAD:
             statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).dead += 1
     elif isinstance(verdict, RetryLater):
         statistics.attempt(queue, job, started_unix_ms, verdict.attempt.ended_unix_ms).retried += 1
+
+
+def log_verdicts(
+    log: structlog.typing.FilteringBoundLogger,
+    jobs: Sequence[HeldJob],
+    verdict: Verdict,
+    how: Settled,
+) -> None:
+    """Log a line for each job in a group of `group_alike`."""
+    ids = [held.id for held in jobs]
+    if len(ids) > 1 and _Renderer.renders(log) and _needs_no_escape("".join(ids)):
+        log_verdict(log.bind(_ids=ids), jobs[0], verdict, how)
+    else:
+        for held in jobs:
+            log_verdict(log, held, verdict, how)
 
 
 def log_verdict(
@@ -229,12 +289,31 @@ def configure_log(level: str, log_format: str) -> WorkerLog:
     """
     log = WorkerLog(Echo())
     structlog.configure(
-        processors=[RepeatThrottle(), _as_json if log_format == "json" else _as_text],
+        processors=[RepeatThrottle(), _Renderer(log_format)],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
         logger_factory=lambda *_: log,
         cache_logger_on_first_use=True,
     )
     return log
+
+
+class _Renderer:
+    """The last processor for structlog. An event with `_ids` gives a line for each of them."""
+
+    def __init__(self, log_format: str) -> None:
+        self._render = _as_json if log_format == "json" else _as_text
+
+    @classmethod
+    def renders(cls, log: object) -> bool:
+        """Tell whether a logger uses one; a program with a worker in it may have its own set-up."""
+        return any(isinstance(each, cls) for each in getattr(log, "_processors", None) or ())
+
+    def __call__(self, logger: object, method: str, event: MutableMapping[str, Any]) -> bytes:
+        if (ids := event.pop("_ids", None)) is None:
+            return self._render(logger, method, event)
+        line = self._render(logger, method, {**event, "job": _EACH_ID}).decode()
+        start, _, end = line.partition(_EACH_ID)
+        return (start + (end + start).join(ids) + end).encode()
 
 
 def _as_json(logger: object, method: str, event: MutableMapping[str, Any]) -> bytes:

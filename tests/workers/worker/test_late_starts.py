@@ -3,6 +3,7 @@
 import contextlib
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -44,10 +45,10 @@ async def test_a_job_that_expires_soon_does_not_wait_in_a_child(left_ms, may_wai
     pool = ChildPool(PoolSettings("app", slots=1), timer, pace)
     running = SimpleNamespace(job=Job("f"))
     fields = {"concurrent": False, "is_ready": True, "assigned": {1: running}, "head": running}
-    child: Any = SimpleNamespace(**fields)
+    child: Any = Mock(**fields)
     pool._children.append(child)
     job = Job("f", expires_unix_ms=timer.now_unix_ms() + left_ms)
-    assert (pool._room_for(job, ()) is child) == may_wait
+    assert (next(pool._room_for(job, {}), None) is child) == may_wait
 
 
 @pytest.mark.parametrize("kind", ["plain", "async", "durable"])
