@@ -8,6 +8,7 @@ from coord.workers.console.api import (
     activity,
     calendar,
     celery,
+    coordination,
     enqueue,
     errors,
     flows,
@@ -30,7 +31,7 @@ from coord.workers.facade.app import App
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers, flows, errors, activity, statistics, enqueue, runs,
+    workers, flows, errors, activity, statistics, enqueue, runs, coordination,
 )  # fmt: skip
 
 

@@ -10,7 +10,8 @@ import { backLink, drawNav, drawSettings, startShell, TITLES } from "./shell.js"
 // live updates), load(route) → data, and view(data, route, tools) → nodes, where the tools are draw(),
 // refresh() and go(). It can export enter(route), leave(), isUnsaved(), and hasSamples. Loading can take long:
 // load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
-const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions"]; // these also have a page for a single one
+// A page with hasSamples is loaded again every two seconds, and needs no topic.
+const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions", "leases"]; // these also have a page for a single one
 const REDRAW_MS = 10_000; // keeps texts such as "5 s ago" current
 const SAMPLE_MS = 2_000;
 const RECONNECT_MS = 2_000;
@@ -96,24 +97,26 @@ async function refresh({ isNews = false } = {}) {
         return true;
       };
       const [data] = await Promise.all([current.page.load(current.route, show), loadRights()]);
+      if (current === shown && !current.page.topic) showStatus("live");
       if (!show(data)) isOutdated = true;
       else if (data.isSettled) isOutdated = false;
     } catch (error) {
       if (current !== shown) isOutdated = true;
       else if (error.status === 401) showLogIn(current);
-      else if (!current.data || error.status === 400) {
+      else if (!current.data || [400, 403].includes(error.status)) {
         current.data = null;
         main.replaceChildren(h("h1", null, current.page.title(current.route)), h("p", { class: "bad" }, error.message));
-      }
+      } else if (!current.page.topic) showStatus(`This page is out of date, and tries again: ${error.message}`, true);
     }
   } while (isOutdated && shown.page);
   loading = false;
 }
 
-/** Let charts go on while nothing changes: the waiting time in a stuck queue grows without any news. */
+/** Follow what changes without any news, such as the waiting time in a stuck queue, or the time left of a lease. */
 function sample() {
-  const isSeen = !document.hidden && !document.body.classList.contains("lost");
-  if (shown?.page?.hasSamples && shown.data && isSeen && !loading) refresh();
+  if (!shown?.page?.hasSamples || !shown.data || document.hidden || loading) return;
+  const awaitsNews = shown.page.topic && document.body.classList.contains("lost");
+  if (!awaitsNews) refresh({ isNews: true });
 }
 
 /** Show the log-in form in place of the page. */
@@ -168,7 +171,7 @@ async function drawUser() {
 
 /** Receive the updates of a topic instead of the previous one; null for none. */
 function listen(topic) {
-  if (updates?.topic === topic && updates.readyState !== EventSource.CLOSED) return;
+  if (updates && updates.topic === topic && updates.readyState !== EventSource.CLOSED) return;
   updates?.close();
   updates = null;
   if (document.hidden || !topic) return;

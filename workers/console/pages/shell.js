@@ -9,6 +9,13 @@ const GROUPS = {
   "": { "": "Overview", activity: "Activity" },
   Work: { jobs: "Jobs", errors: "Errors", queues: "Queues", functions: "Functions", workers: "Workers" },
   Automation: { schedules: "Schedules", pipelines: "Pipelines", gates: "Gates" },
+  Coordination: {
+    keys: "Keys",
+    leases: "Leases",
+    locks: "Locks and elections",
+    services: "Services",
+    members: "Members",
+  },
 };
 // The pages of the access keys 0 to 9.
 const ACCESS_KEYS = "activity,,jobs,schedules,queues,gates,pipelines,workers,errors,functions".split(",");

@@ -1,132 +1,96 @@
-// Workers, and members of the cluster.
+// The living workers.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, badge, emptyText, link, pageHeader, section, table } from "./components.js";
-import { formatBytes, formatDuration, formatNumber, plural } from "./format.js";
+import { actionButton, badge, emptyText, link, pageHeader, table } from "./components.js";
+import { formatDuration, formatNumber, plural } from "./format.js";
 
 const JOBS_SHOWN = 5;
 
 export const topic = "all";
-export const title = () => "Workers and members";
+export const title = () => "Workers";
 
-export async function load() {
-  const [workers, members] = await Promise.all([get("/api/workers"), get("/api/members")]);
-  return { workers, ...members };
-}
+export const load = () => get("/api/workers");
 
-export function view({ workers, members, listed, leader }, _route, { refresh }) {
-  const byName = Object.fromEntries(listed.map((member) => [member.name, member]));
+export function view(workers, _route, { refresh }) {
   return [
-    pageHeader("Workers and members"),
-    section(
-      "Workers",
-      workers.length
-        ? table(
-            plural(workers.length, "worker"),
+    pageHeader("Workers"),
+    workers.length
+      ? table(
+          plural(workers.length, "worker"),
+          [
+            ["worker", (worker) => [worker.name, h("small", null, `${worker.host}, process ${worker.pid}`)]],
+            ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).join(", ")],
             [
-              ["worker", (worker) => [worker.name, h("small", null, `${worker.host}, process ${worker.pid}`)]],
-              ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).join(", ")],
-              [
-                "busy",
-                (worker) => [
-                  h("progress", { value: worker.held, max: Math.max(1, worker.slots), "aria-hidden": "true" }),
-                  ` ${worker.held} of ${worker.slots}`,
-                ],
-                "short",
+              "busy",
+              (worker) => [
+                h("progress", { value: worker.held, max: Math.max(1, worker.slots), "aria-hidden": "true" }),
+                ` ${worker.held} of ${worker.slots}`,
               ],
-              [
-                "running",
-                (worker) => [
-                  worker.jobs
-                    .slice(0, JOBS_SHOWN)
-                    .map((job) =>
-                      h(
-                        "div",
-                        null,
-                        link(`/jobs/${job.id}`, job.name),
-                        job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waits",
-                      ),
+              "short",
+            ],
+            [
+              "running",
+              (worker) => [
+                worker.jobs
+                  .slice(0, JOBS_SHOWN)
+                  .map((job) =>
+                    h(
+                      "div",
+                      null,
+                      link(`/jobs/${job.id}`, job.name),
+                      job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waits",
                     ),
-                  worker.held > JOBS_SHOWN
-                    ? link(`/jobs?state=held&worker=${worker.name}`, `and ${worker.held - JOBS_SHOWN} more`)
-                    : null,
-                ],
-                "short",
+                  ),
+                worker.held > JOBS_SHOWN
+                  ? link(`/jobs?state=held&worker=${worker.name}`, `and ${worker.held - JOBS_SHOWN} more`)
+                  : null,
               ],
-              ["done", (worker) => formatNumber(worker.done), "number"],
-              ["failed", (worker) => formatNumber(worker.failed), "number"],
-              ["up", (worker) => formatDuration(Date.now() - worker.started_unix_ms), "short"],
-              [
-                "functions",
-                (worker) =>
-                  worker.functions
-                    ? h(
-                        "details",
-                        null,
-                        h("summary", null, plural(worker.functions.length, "function")),
-                        worker.functions.map((name) => h("div", null, name)),
-                      )
-                    : "?",
-                "short",
-              ],
-              [
-                "",
-                (worker) =>
-                  worker.ending
-                    ? badge(worker.ending)
-                    : [
-                        actionButton(
-                          "Drain",
-                          `/api/workers/${worker.name}/drain`,
-                          {},
-                          { question: `End ${worker.name} after its ${plural(worker.held, "job")}?`, onDone: refresh },
-                        ),
-                        actionButton(
-                          "Stop",
-                          `/api/workers/${worker.name}/stop`,
-                          {},
-                          {
-                            question: `End ${worker.name} within its grace period? Unfinished jobs return to their queues.`,
-                            onDone: refresh,
-                          },
-                        ),
-                      ],
-                "acts",
-              ],
+              "short",
             ],
-            workers,
-          )
-        : emptyText("No worker is running. Start one: ", h("code", null, "coord worker start -A shop:app")),
-    ),
-    section(
-      "Members",
-      h("p", null, leader),
-      members.length
-        ? table(
-            plural(members.length, "member"),
+            ["done", (worker) => formatNumber(worker.done), "number"],
+            ["failed", (worker) => formatNumber(worker.failed), "number"],
+            ["up", (worker) => formatDuration(Date.now() - worker.started_unix_ms), "short"],
             [
-              ["member", (member) => member.name ?? member.endpoint],
-              ["role", (member) => (member.error ? badge("silent") : badge(member.role))],
-              [
-                "behind",
-                (member) => (byName[member.name]?.behind ? `${formatNumber(byName[member.name].behind)} entries` : ""),
-                "number",
-              ],
-              ["keys", (member) => (member.keys == null ? "" : formatNumber(member.keys)), "number"],
-              ["watches", (member) => (member.watches == null ? "" : formatNumber(member.watches)), "number"],
-              [
-                "disk free",
-                (member) => (member.disk_free_bytes > 0 ? formatBytes(member.disk_free_bytes) : ""),
-                "number",
-              ],
-              ["version", (member) => member.version ?? ""],
-              ["", (member) => h("span", { class: "bad" }, member.error ?? member.alarms.join(", "))],
+              "functions",
+              (worker) =>
+                worker.functions
+                  ? h(
+                      "details",
+                      null,
+                      h("summary", null, plural(worker.functions.length, "function")),
+                      worker.functions.map((name) => h("div", null, name)),
+                    )
+                  : "?",
+              "short",
             ],
-            members,
-            (member) => member.endpoint,
-          )
-        : emptyText("This store has no members."),
-    ),
+            [
+              "",
+              (worker) =>
+                worker.ending
+                  ? badge(worker.ending)
+                  : [
+                      actionButton(
+                        "Drain",
+                        `/api/workers/${worker.name}/drain`,
+                        {},
+                        { question: `End ${worker.name} after its ${plural(worker.held, "job")}?`, onDone: refresh },
+                      ),
+                      actionButton(
+                        "Stop",
+                        `/api/workers/${worker.name}/stop`,
+                        {},
+                        {
+                          question: `End ${worker.name} within its grace period? Unfinished jobs return to their queues.`,
+                          onDone: refresh,
+                        },
+                      ),
+                    ],
+              "acts",
+            ],
+          ],
+          workers,
+        )
+      : emptyText("No worker is running. Start one: ", h("code", null, "coord worker start -A shop:app")),
   ];
 }

@@ -1,0 +1,79 @@
+"""The versions of a key, and the last changes in a range."""
+
+import asyncio
+from itertools import chain
+from typing import Any
+
+from coord.errors import ErrorCode, Refused, Unavailable
+from coord.protocol.model import Cause, Event
+from coord.workers.console.coordination.display import key_json, key_text
+from coord.workers.console.coordination.key_space import KeySpace, Span
+
+VERSIONS_MAX = 20
+CHANGES_MAX = 20
+FIRST_REVISIONS = 500  # searched for changes when a page is opened
+_REPLAYED_MAX = 2_000  # events, so that a page does not follow all writes of a busy cluster
+_REPLAY_MS = 10_000
+
+
+async def read_versions(space: KeySpace, key: bytes, revision: int) -> dict[str, Any]:
+    """Return the versions of a key from a revision (0 for now) back towards its creation."""
+    versions: list[dict[str, Any]] = []
+    is_compacted, after = False, 0
+    try:
+        while kvs := (await space.client.get(key, revision=revision)).kvs:
+            if len(versions) == VERSIONS_MAX:
+                after = revision
+                break
+            versions.append(key_json(kvs[0], space.places, full=True))
+            if kvs[0].version == 1:
+                break
+            revision = kvs[0].mod_revision - 1
+    except Refused as error:
+        if error.code is not ErrorCode.COMPACTED:
+            raise
+        is_compacted = True
+    return {
+        "key": key_text(key),
+        "versions": versions,
+        "is_compacted": is_compacted,
+        "after": str(after or ""),
+    }
+
+
+async def read_changes(space: KeySpace, span: Span, since: int) -> dict[str, Any]:
+    """Return changes after a revision, newest first; with 0, those of the last revisions.
+
+    `revision` is the next call's `since`, and `is_cut` tells whether any were left out.
+    """
+    oldest = (await space.client.status()).compact_revision
+    revision = (await space.client.txn()).revision
+    start = max(since or revision - FIRST_REVISIONS, oldest) + 1
+    spans = space.spans(*span) if start <= revision else []
+    replays = await asyncio.gather(*(_replay(space, each, start, revision) for each in spans))
+    events = sorted(chain(*replays), key=lambda event: -event.kv.mod_revision)
+    return {
+        "changes": [
+            {"change": _change(event), **key_json(event.kv, space.places)}
+            for event in events[:CHANGES_MAX]
+        ],
+        "revision": revision,
+        "is_cut": len(events) > CHANGES_MAX or 0 < since < oldest,
+    }
+
+
+async def _replay(space: KeySpace, span: Span, first: int, last: int) -> list[Event]:
+    events: list[Event] = []
+    async with space.client.watch(span[0], range_end=span[1], start_revision=first) as watch:
+        watch.request_progress(last)
+        while batch := await watch.take(_REPLAY_MS):
+            events += (event for event in batch.events if event.kv.mod_revision <= last)
+            if batch.revision >= last or len(events) >= _REPLAYED_MAX:
+                return events
+    raise Unavailable("the cluster does not send the last changes")
+
+
+def _change(event: Event) -> str:
+    if event.kv.version:
+        return "created" if event.is_create else "changed"
+    return "expired" if event.cause is Cause.EXPIRED else "deleted"

@@ -1,0 +1,100 @@
+"""Keys and values as text, without secrets. Pure functions."""
+
+import base64
+import re
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.line import lease_name
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.views.redaction import HIDDEN, mentions_secret, redacted
+
+VALUE_BYTES_MAX = 64 * 1024  # searching a longer value for secrets would hold up other requests
+PREVIEW_CHARS = 160
+_NEEDS_ESCAPE = re.compile(rb"[\x00-\x1f\x7f\\]")
+_ESCAPE = re.compile(rb"\\x([0-9a-fA-F]{2})")
+
+
+def key_text(key: bytes) -> str:
+    r"""Return a key with `\xNN` for backslashes, control characters and what is not UTF-8."""
+    escaped = _NEEDS_ESCAPE.sub(lambda match: b"\\x%02x" % ord(match[0]), key)
+    return escaped.decode(errors="backslashreplace")
+
+
+def parse_key(text: str) -> bytes:
+    """Return the key for a result of `key_text`."""
+    return _ESCAPE.sub(lambda match: bytes([int(match[1], 16)]), text.encode())
+
+
+def lease_text(lease: int) -> str:
+    """Return a lease as the commands print it; "" for none."""
+    return lease_name(lease).decode() if lease else ""
+
+
+def key_json(kv: KeyValue, places: KeyLayout, *, full: bool = False) -> dict[str, Any]:
+    """Return one version of a key; without `full`, only the beginning of its value."""
+    form, text = _value_text(kv, places)
+    if full and form == "json":
+        text = msgspec.json.format(text)
+    return {
+        "key": key_text(kv.key),
+        "form": form,
+        "value": text if full or len(text) <= PREVIEW_CHARS else f"{text[:PREVIEW_CHARS]}…",
+        "bytes": len(kv.value),
+        "version": kv.version,
+        "create_revision": kv.create_revision,
+        "mod_revision": kv.mod_revision,
+        "lease": lease_text(kv.lease),
+    }
+
+
+def without_secrets(value: object) -> Any:
+    """Return a JSON value as `redacted` does, and also hide each text that mentions a secret.
+
+    Such a text may be a whole file of settings, or the encoded arguments of a job.
+    """
+    return _hide_texts(redacted(value, full=True))
+
+
+def _value_text(kv: KeyValue, places: KeyLayout) -> tuple[str, str]:
+    """Return "json" or "text" with the value, or else the reason why it is not shown."""
+    if kv.key.startswith(places.space) and not kv.key.startswith((places.steward, places.waker)):
+        return "internal", ""  # only the pages of jobs know where their secrets are
+    if kv.value and mentions_secret(key_text(kv.key)):
+        return "hidden", ""
+    if len(kv.value) > VALUE_BYTES_MAX:
+        return "large", ""
+    with suppress(*UNREADABLE):  # it is no JSON
+        value = msgspec.json.decode(kv.value)
+        shown = without_secrets(value)
+        # Encoding it again could round its numbers.
+        is_plain = shown == value and not mentions_secret(kv.value.decode())
+        return "json", (kv.value if is_plain else msgspec.json.encode(shown)).decode()
+    try:
+        return "text", without_secrets(kv.value.decode())
+    except UnicodeDecodeError:
+        return "binary", ""
+
+
+def _hide_texts(value: object) -> object:
+    match value:
+        case dict():
+            return {name: _hide_texts(each) for name, each in value.items()}
+        case list():
+            return [_hide_texts(each) for each in value]
+        case str() if mentions_secret(value) or _encodes_secret(value):
+            return HIDDEN
+        case _:
+            return value
+
+
+def _encodes_secret(text: str) -> bool:
+    try:
+        decoded = base64.b64decode(text, validate=True).decode(errors="replace")
+    except ValueError:
+        return False
+    return mentions_secret(decoded) or redacted(decoded, full=True) != decoded

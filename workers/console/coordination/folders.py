@@ -1,0 +1,41 @@
+"""Lists keys like files: those that share the part up to the next slash form a folder."""
+
+import asyncio
+from typing import Any
+
+from coord.client import ops
+from coord.workers.console.coordination.display import key_json, key_text
+from coord.workers.console.coordination.key_space import KeySpace, prefix_span
+
+
+async def list_folder(space: KeySpace, prefix: bytes, start: bytes, limit: int) -> dict[str, Any]:
+    """Return `limit` keys and folders from `start` on. The keys inside a folder are skipped."""
+    low, high = prefix_span(prefix)
+    is_folder: dict[bytes, bool] = {}
+    start = max(low, start)
+    while len(is_folder) <= limit and (kvs := await space.read(start, high, limit + 1)):
+        for kv in kvs:
+            part, slash, _ = kv.key.removeprefix(prefix).partition(b"/")
+            name = prefix + part + slash
+            is_folder[name] = bool(slash)
+            start = ops.prefix_end(name) if slash else ops.key_after(name)
+    names = list(is_folder)
+    entries = await asyncio.gather(
+        *((_folder if is_folder[name] else _key)(space, name) for name in names[:limit])
+    )
+    return {
+        "prefix": key_text(prefix),
+        "entries": [entry for entry in entries if entry],
+        "count": await space.count(low, high),
+        "is_partial": not space.rights.may_read(low, high),
+        "after": key_text(names[limit]) if len(names) > limit else "",
+    }
+
+
+async def _folder(space: KeySpace, prefix: bytes) -> dict[str, Any]:
+    return {"prefix": key_text(prefix), "count": await space.count(*prefix_span(prefix))}
+
+
+async def _key(space: KeySpace, key: bytes) -> dict[str, Any] | None:
+    kvs = (await space.client.get(key)).kvs
+    return key_json(kvs[0], space.places) if kvs else None

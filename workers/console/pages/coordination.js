@@ -1,0 +1,60 @@
+// What the pages of keys, leases, locks and services share.
+
+import { formValues, h } from "./dom.js";
+import { link } from "./components.js";
+import { formatDuration } from "./format.js";
+
+const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(too large to show)", internal: "(data of jobs)" };
+
+/** A path with those parameters that have a value. */
+export function withQuery(path, parameters) {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value));
+  return query.size ? `${path}?${query}` : path;
+}
+
+export const keyLink = (key, ...label) =>
+  link(withQuery("/keys", { key }), label.length ? label : h("code", null, key));
+export const folderLink = (prefix, ...label) => link(withQuery("/keys", { prefix }), label);
+export const leaseLink = (id) => id && link(`/leases/${id}`, h("code", null, id));
+
+/** A value, or why there is none to see. */
+export const valueText = ({ form, value }) =>
+  value ? h("code", null, value) : h("span", { class: "quiet" }, NOT_SHOWN[form] ?? "(empty)");
+
+export const timeLeft = (lease) => [
+  h("progress", { value: lease.remaining_ms, max: lease.granted_ms, "aria-hidden": "true" }),
+  ` ${formatDuration(lease.remaining_ms)}`,
+];
+
+export const partialNote = (data) =>
+  data.is_partial && h("p", { class: "quiet" }, "You see only the keys that your roles may read.");
+
+/** The field for the parameter `prefix` of a page. */
+export function prefixForm({ part, query }, go, placeholder) {
+  const prefix = query.get("prefix") ?? "";
+  const submit = (event) => {
+    event.preventDefault();
+    go(withQuery(`/${part}`, formValues(event.currentTarget)));
+  };
+  return h(
+    "form",
+    { class: "acts", role: "search", onsubmit: submit, "data-key": `prefix ${prefix}` },
+    h("input", {
+      type: "search",
+      name: "prefix",
+      value: prefix,
+      placeholder,
+      "aria-label": "Key prefix",
+      "data-own": true,
+    }),
+    h("button", null, "Show"),
+  );
+}
+
+/** Links to the first and the next page. */
+export function pager({ part, name, query }, next, [firstLabel, nextLabel] = ["First page", "Next page"]) {
+  const path = name ? `/${part}/${name}` : `/${part}`;
+  const to = (after, label) =>
+    h("a", { class: "button", href: withQuery(path, { ...Object.fromEntries(query), after }) }, label);
+  return h("div", { class: "acts" }, query.has("after") && to("", firstLabel), next && to(next, nextLabel));
+}

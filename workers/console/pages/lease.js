@@ -1,0 +1,22 @@
+// One lease, and the keys that end with it.
+
+import { get } from "./api.js";
+import { emptyText, facts, pageHeader, table } from "./components.js";
+import { keyLink, pager, timeLeft } from "./coordination.js";
+import { formatDuration, plural } from "./format.js";
+
+export const hasSamples = true;
+export const title = ({ name }) => `Lease ${name}`;
+export const load = ({ name, query }) => get(`/api/leases/${encodeURIComponent(name)}?${query}`);
+
+export function view(lease, route) {
+  if (lease.remaining_ms < 0) return [pageHeader(title(route)), emptyText("This lease has ended, or never existed.")];
+  return [
+    pageHeader(title(route)),
+    facts(["Time to live", formatDuration(lease.granted_ms)], ["Expires in, unless renewed", timeLeft(lease)]),
+    lease.keys.length
+      ? table(`${plural(lease.count, "key")} in all`, [["key", keyLink, "long"]], lease.keys, String)
+      : emptyText("It has no keys."),
+    pager(route, lease.after),
+  ];
+}

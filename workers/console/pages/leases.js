@@ -1,0 +1,34 @@
+// The leases of the cluster.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { emptyText, link, pageHeader, table } from "./components.js";
+import { keyLink, leaseLink, pager, timeLeft, withQuery } from "./coordination.js";
+import { formatDuration, plural } from "./format.js";
+
+export const hasSamples = true;
+export const title = () => "Leases";
+export const load = ({ query }) => get(withQuery("/api/leases", { after: query.get("after") }));
+
+const COLUMNS = [
+  ["lease", (lease) => leaseLink(lease.id), "short"],
+  ["time to live", (lease) => formatDuration(lease.granted_ms), "short"],
+  ["expires in", timeLeft, "short"],
+  ["keys", firstKeys, "long"],
+];
+
+export const view = ({ leases, count, after }, route) => [
+  pageHeader("Leases"),
+  leases.length
+    ? table(`${plural(count, "lease")} in all`, COLUMNS, leases, (lease) => lease.id)
+    : emptyText("There are no leases. Each session, such as that of a worker or a lock, has one."),
+  pager(route, after),
+];
+
+function firstKeys({ id, keys, count }) {
+  if (count === null) return link(`/leases/${id}`, "Show its keys");
+  return [
+    keys.map((key) => h("div", null, keyLink(key))),
+    count > keys.length && h("small", null, `${plural(count, "key")} in all`),
+  ];
+}
