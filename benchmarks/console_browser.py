@@ -29,8 +29,10 @@ EDIT = """
     const line = document.querySelector("input[name=line]");
     line.value = arguments[0];
     line.dispatchEvent(new Event("input", {bubbles: true}));
+    line.form.requestSubmit();"""
+AGREE = """
     const pressed = performance.timeOrigin + performance.now();
-    line.form.requestSubmit();
+    document.querySelector("dialog .strong").click();
     return pressed;"""
 
 
@@ -65,7 +67,9 @@ async def push(endpoints: str, page: Page, address: str, clients: int, edits: in
             shown = f"form[data-key='report {revision}']"
             await asyncio.to_thread(page.wait_for, shown)
             line = f"{number % 60} 4 * * *"
-            pressed_ms = await asyncio.to_thread(page.run, EDIT, line)
+            await asyncio.to_thread(page.run, EDIT, line)
+            await asyncio.to_thread(page.wait_for, "dialog")
+            pressed_ms = await asyncio.to_thread(page.run, AGREE)
             for _ in range(clients):
                 at_ms, revision = await heard.get()
                 heard_ms.append(at_ms - pressed_ms)

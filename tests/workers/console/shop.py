@@ -134,10 +134,19 @@ def served_shop(endpoints: str, folder: Path) -> Iterator[Served]:
 
 
 @contextmanager
-def running_worker(endpoints: str, space: str = "shop/") -> Iterator[None]:
+def running_worker(
+    endpoints: str, space: str = "shop/", app: str = APP, queues: str = QUEUES
+) -> Iterator[None]:
     """Run a worker for the shop."""
-    command = [*COORD, "worker", "start", "-A", APP, "-Q", QUEUES, "-c", "2"]
-    command += ["--endpoints", endpoints, "--name", "worker-1", "--space", space]
+    command = [*COORD, "worker", "start", "-A", app, "-Q", queues, "-c", "2"]
+    command += [
+        "--endpoints",
+        endpoints,
+        "--name",
+        "worker-1" if app == APP else f"{queues}-1",
+        "--space",
+        space,
+    ]
     with Popen(command, stdout=DEVNULL, stderr=DEVNULL) as worker:
         try:
             yield

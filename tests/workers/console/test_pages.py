@@ -120,7 +120,7 @@ def test_a_schedule_is_changed_and_the_change_is_undone(served: Served, page: Pa
     page.wait_for("aside", "cron line")
     page.type("input[name=line]", "45 6 * * *")
     page.wait_for(".due li", "06:45")
-    page.click("form button", "Save")
+    page.confirm("form button", "Save")
     page.wait_for(".changes", "45 6 * * *")
     assert served.do(rule) == "cron 45 6 * * * Europe/Berlin"
     page.click("button", "Undo the last edit")

@@ -90,6 +90,61 @@ def test_a_failed_pipeline_needs_attention_and_shows_no_secret(browser: Browser)
     assert "hunter2" not in str(browser.get("/api/overview"))
 
 
+@pytest.mark.usefixtures("steward")
+def test_the_grid_has_the_last_run_of_each_local_day(browser: Browser) -> None:
+    def cells() -> list[object]:
+        days = browser.get(f"{AT}/grid?last=2020-03-30&days=3")["days"]  # the 29th has 23 hours
+        return [each["has_gaps"] or each["stages"]["load"]["state"] for each in days]
+
+    declare(browser, Stage("load", LOAD, gate=Signal("go")), Cron("0 0 * * *", "Europe/Berlin"))
+    first = browser.post(f"{AT}/run", due="2020-03-30")["job"]
+    browser.post(f"/api/pipelines/{first}/cancel")
+    until(lambda: cells() == [True, True, "cancelled"], "it is cancelled")
+    browser.post(f"{AT}/run", due="2020-03-30", overlap=True)
+    assert cells() == [True, True, "gate"]
+    for query in ("last=yesterday", "last=9999-12-31", "days=1000"):
+        browser.get(f"{AT}/grid?{query}", 400)
+
+
+@pytest.mark.usefixtures("steward")
+def test_a_stage_and_its_jobs_lead_to_each_other_in_every_state(browser: Browser) -> None:
+    def check(state: str) -> str:
+        first = browser.get(f"{path}/stages/load")
+        rest = browser.get(f"{path}/stages/load?after={first['after']}")
+        states = {each["id"]: each["state"] for each in first["jobs"] + rest["jobs"]}
+        job = min(states)
+        assert (len(states), rest["after"], states[job]) == (21, "", state)
+        assert browser.get(f"/api/jobs/{job}")["pipeline"]["id"] in path
+        shown = browser.get(f"{path}/stages/load/jobs/{job}")
+        assert shown["arguments"] == {"file": "a.csv", "password": "(hidden)"}
+        return str(job)
+
+    declare(browser, Stage("load", LOAD * 21))
+    path = "/api/pipelines/" + browser.post(f"{AT}/run")["job"]
+    until(lambda: browser.get(path)["stages"][0]["open"] == 21, "its jobs are enqueued")
+    check("ready")
+    browser.post(f"{path}/cancel")
+    until(lambda: browser.get(path)["state"] == "cancelled", "it is cancelled")
+    check("cancelled")
+    browser.post(f"{path}/retry")
+    until(lambda: browser.get(path)["stages"][0]["open"] == 21, "its jobs are back")
+    browser.call(lambda: bury(browser.jobs, "no customer_id"))
+    browser.post("/api/jobs/delete", ids=[job := check("dead")])
+    assert browser.get(f"{path}/stages/load/jobs/{job}")["why"] == "no customer_id"
+
+
+def test_pipelines_are_filtered_and_listed_newest_first(browser: Browser) -> None:
+    declare(browser, Stage("load", LOAD))
+    for year in (2018, 2019, 2020):
+        browser.post(f"{AT}/run", due=f"{year}-07-01", overlap=True)
+    found: Any = {"after": ""}
+    for year in (2019, 2018):
+        found = browser.get(
+            f"/api/pipelines?order=newest&text=ETL+201&limit=1&after={found['after']}"
+        )
+        assert [each["title"][:11] for each in found["pipelines"]] == [f"etl of {year}"]
+
+
 @pytest.mark.slow
 def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: Page) -> None:
     schedule = Schedule("nightly", Job("send"), YEARLY, "mail")
@@ -100,13 +155,12 @@ def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: P
     page.click("button", "Run again")
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
-    page.click("summary", "Backfill past days")
-    page.run("document.querySelector('[data-key=backfill] [name=first]').value = '2021-01-01'")
-    page.click("button", "Show the days")
-    page.wait_for("dialog", "2021-07-01 00:30 CEST, 2022-07-01")
+    page.choose("[name=first]", "2021-01-01")
+    page.click("button", "Backfill these days")
+    page.wait_for("dialog", "2021-07-01 00:30 CEST\n2022-07-01")
     page.click("dialog button", "Start the backfill")
     for action in ("Pause", "Resume", "Cancel"):
         page.click("button", f"{action} the backfill")
     page.click("dialog button", "Cancel the backfill")
-    page.wait_for("summary", "Backfill past days")
+    page.wait_for("h3", "Backfill past days")
     assert page.complaints() == []

@@ -42,7 +42,7 @@ class Edit(NamedTuple):
 
 EDITS = (
     Edit("cron", "5 4 * * *", "rule.line", "5 4 * * *", "line"),
-    Edit("every", 7_200, "rule.interval_ms", 7_200_000, "seconds"),
+    Edit("every", 7_200, "rule.interval_ms", 7_200_000, "every"),
     Edit("zone", "Asia/Kolkata", "rule.zone", "Asia/Kolkata", "zone"),
     Edit("last_day", "2150-01-01", "rule.calendar.last_day", date(2150, 1, 1), "last_day"),
     Edit("args", {"text": "new"}, "job.args.text", "new", "args"),
@@ -172,6 +172,30 @@ def test_a_request_drops_nothing_in_silence(api):
     assert stored.schedule.job.args == {"hosts": hosts[1:]}
 
 
+def test_a_preview_names_each_change_but_no_secret_and_stores_nothing(api):
+    args = {"api_key": SECRET, "n": 1, "gone": 0, "same": 2**60 + 1}
+    revision = api.post("/api/schedules/s/set", cron="@daily", job="f", args=args)["revision"]
+    edited = {"api_key": SECRET * 2, "n": True, "same": 2**60 + 1}
+    assert api.post("/api/schedules/s/preview", args=edited)["changes"] == [
+        {"setting": "args.api_key", "before": "(hidden)", "after": "(hidden)"},
+        {"setting": "args.n", "before": 1, "after": True},
+        {"setting": "args.gone", "before": 0},
+    ]
+    assert api.get("/api/schedules/s")["revision"] == revision
+    api.post("/api/schedules/s/preview", 409, revision=0)
+
+
+def test_the_calendars_have_all_schedules_in_the_days_of_a_zone(api):
+    for number in range(60):
+        api.post(f"/api/schedules/s{number}/set", cron="@hourly", job="f")
+    api.post("/api/schedules/late/set", cron="0 23 31 1 *", job="f", first_day="2100-01-01")
+    assert len(api.get("/api/calendar")["schedules"]) == 60
+    days = api.get("/api/calendar/month?month=2104-02&zone=Asia/Tokyo")["days"]
+    assert [len(days[each]) for each in sorted(days)] == [61] + [60] * 28
+    for query in ("month=2100-13", "zone=Mars", "month=2100-01&zone=Mars"):
+        api.get(f"/api/calendar/month?{query}", 400)
+
+
 def test_a_request_changes_parameters_singly(api):
     api.post("/api/schedules/s/set", cron="@daily", job="f", params={"a": 1, "b": 2, "c": 3})
     api.post("/api/schedules/s/set", params={"a": 0}, unset=["params.c"])
@@ -198,6 +222,8 @@ def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page
     def fill(edit):
         page.open(f"{served.address}/schedules/s")
         page.wait_for("form button", "Save")
+        if edit.field == "every":
+            page.choose("[name=unit]", "seconds")
         page.run(
             """const [name, value] = arguments, field = document.querySelector(`[name=${name}]`);
             field.value = name === "args" ? field.value.replace('"old"', '"new"') : value;
@@ -208,7 +234,7 @@ def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page
 
     def make(edit):
         fill(edit)
-        page.click("form button", "Save")
+        page.confirm("form button", "Save")
         page.wait_for(".history", "2. set")
 
     _check(served.do, make, [each for each in EDITS if each.field])
@@ -216,5 +242,5 @@ def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page
     page.click("button", "Run now")
     page.wait_for("dialog", "not saved, and do not apply")
     page.run("document.querySelector('dialog').close()")
-    page.click("form button", "Save")
+    page.confirm("form button", "Save")
     page.wait_for(".history", "3. set")

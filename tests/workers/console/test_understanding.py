@@ -213,7 +213,7 @@ def test_an_undone_edit_takes_its_due_times_along_and_an_unsaved_one_asks(served
     page.wait_for(".due li", "06:45")
     page.click("nav a", "Queues")
     page.click("dialog button", "No, leave it")
-    page.click("form button", "Save")
+    page.confirm("form button", "Save")
     page.click("button", "Undo the last edit")
     page.wait_for(".history", "3. undo")
     assert page.shows(".due li", "04:30")
@@ -253,7 +253,7 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
 
     with serving(endpoints, tmp_path, space="told/") as served, running_worker(endpoints, "told/"):
         page.open(f"{served.address}/pipelines/{served.do(approve)}")
-        page.wait_for(".stage", "ann")
+        page.wait_for(".details", "ann")
         page.open(f"{served.address}/functions/send")
         page.wait_for(".chart", "Running times")
         page.click("summary", "Start a job")

@@ -52,7 +52,8 @@ export function isAllowed(path, queue = null) {
   const allowed = rights.allowed[`${group}/${rest.at(-1)}`] ?? rights.allowed[group] ?? true;
   if (!Array.isArray(allowed)) return allowed;
   const wanted = queue ?? (["queues", "schedules"].includes(group) && rest.length ? decodeURIComponent(rest[0]) : null);
-  return wanted ? allowed.includes(wanted) : allowed.length > 0;
+  const covers = (name) => (name.endsWith("*") ? wanted.startsWith(name.slice(0, -1)) : wanted === name);
+  return wanted ? allowed.some(covers) : allowed.length > 0;
 }
 
 /** Send a GET request and return the JSON response. Throws ApiError. */

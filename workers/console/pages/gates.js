@@ -3,7 +3,9 @@
 import { get, isAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { actionButton, badge, elapsedTime, emptyText, link, pageHeader, relativeTime } from "./components.js";
-import { plural } from "./format.js";
+import { formatNumber, plural } from "./format.js";
+
+const SLOTS_MAX = 50;
 
 export const topic = "all"; // conditions can depend on queues and jobs
 export const title = () => "Gates";
@@ -16,12 +18,16 @@ export function view(gates, _route, { refresh }) {
       isAllowed("/api/gates/set") ? h("a", { class: "button strong", href: "/gates/new" }, "New gate") : null,
     ),
     gates.length
-      ? gates.map((gate) =>
-          h(
-            "section",
-            { class: "gate", "data-key": gate.name },
-            h("h2", null, link(`/gates/${gate.name}`, gate.name), " ", state(gate)),
-            body(gate, refresh),
+      ? h(
+          "div",
+          { class: "gates" },
+          gates.map((gate) =>
+            h(
+              "section",
+              { class: "gate", "data-key": gate.name },
+              h("h2", null, link(`/gates/${gate.name}`, gate.name), " ", state(gate)),
+              body(gate, refresh),
+            ),
           ),
         )
       : emptyText("There are no gates. A gate keeps a queue closed until its conditions hold."),
@@ -91,15 +97,30 @@ function condition(verdict) {
     { class: holds ? "holds" : "" },
     h("span", { class: "mark", role: "img", "aria-label": holds ? "holds" : "does not hold yet" }, holds ? "✓" : "○"),
     words,
-    target > 1 || parts.length
-      ? [
-          " ",
-          h("progress", { value: Math.min(value, target), max: target, "aria-hidden": "true" }),
-          ` ${value} of ${target}`,
-        ]
-      : null,
+    parts.length ? h("small", null, ` ${Math.min(value, target)} of ${target}`) : null,
     at ? [" ", h("small", null, relativeTime(at))] : null,
     by ? h("small", null, ` ${by}`) : null,
-    parts.length ? h("ul", null, parts.map(condition)) : null,
+    parts.length ? h("ul", null, parts.map(condition)) : target > 1 && batch(value, target),
+  );
+}
+
+/** A batch as it fills; a small one has a slot for each job. */
+function batch(value, target) {
+  return h(
+    "div",
+    { class: "batch", "data-state": value < target ? "running" : "done" },
+    h("progress", {
+      value: Math.min(value, target),
+      max: target,
+      style: { "--slots": Math.min(target, SLOTS_MAX) },
+      "aria-hidden": "true",
+    }),
+    h(
+      "p",
+      null,
+      h("strong", null, `${formatNumber(value)} of ${formatNumber(target)}`),
+      " ",
+      h("small", null, value < target ? `${formatNumber(target - value)} to go` : "full"),
+    ),
   );
 }

@@ -15,15 +15,13 @@ import {
   pageHeader,
   progressText,
   section,
-  table,
 } from "./components.js";
 import { formatShortDuration, formatDuration, localTimes } from "./format.js";
 import { startForm } from "./start_form.js";
-import { parseJson, toJson } from "./json.js";
+import { journal } from "./journal.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now" };
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
-const typed = new Map(); // the values in the fields of a journal, by job and row
 let log = { id: "", source: null, text: "", attempt: 0 };
 
 export const topic = "all"; // its start and its progress are among the keys of its worker
@@ -31,7 +29,7 @@ export const title = ({ name }) => `Job ${name}`;
 export const load = ({ name, query }) =>
   get(`/api/jobs/${encodeURIComponent(name)}${query.has("full") ? "?full" : ""}`);
 
-export function view(job, _route, { refresh, go, draw }) {
+export function view(job, { query }, { refresh, go, draw }) {
   const { ending } = job;
   const actionFor = (action) =>
     actionButton(
@@ -54,7 +52,11 @@ export function view(job, _route, { refresh, go, draw }) {
       ["Queue", link(`/queues/${job.queue}`, job.queue)],
       ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
       ["Pipeline", job.pipeline && link(`/pipelines/${job.pipeline.id}`, job.pipeline.title)],
-      ["Stage", job.pipeline && job.stage],
+      [
+        "Stage",
+        job.pipeline &&
+          link(`/pipelines/${job.pipeline.id}?${new URLSearchParams({ stage: job.stage, job: job.id })}`, job.stage),
+      ],
       ["Enqueued", absoluteTime(job.created_unix_ms)],
       ["Tags", job.tags.join(", ")],
       ["ID", h("code", null, job.id)],
@@ -68,7 +70,7 @@ export function view(job, _route, { refresh, go, draw }) {
         )
       : null,
     currentState(job),
-    job.journal ? journal(job, refresh) : null,
+    job.journal ? journal(job, query, refresh) : null,
     h(
       "div",
       { class: "two" },
@@ -144,92 +146,6 @@ function currentState(job) {
   );
 }
 
-/** The calls of a durable function, with what a person can do about each. */
-function journal(job, refresh) {
-  const path = `/api/jobs/${encodeURIComponent(job.id)}`;
-  const isIdle = ["later", "dead"].includes(job.state);
-  const actions = (row) => {
-    const key = `${job.id} ${row.name}`,
-      value = () => parsed(typed.get(key) ?? "");
-    const send = row.signal
-      ? actionButton("Send", `${path}/signal`, () => ({ signal: row.signal, value: value() }), { onDone: refresh })
-      : isIdle && row.can_answer
-        ? actionButton("Answer", `${path}/answer`, () => ({ step: row.name, value: value() }), { onDone: refresh })
-        : null;
-    const field = {
-      "aria-label": `Value for ${row.name}`,
-      placeholder: "JSON or text",
-      oninput: (event) => typed.set(key, event.target.value),
-    };
-    const question = `Forget ${row.name} and all later records, and run their steps again?`;
-    return [
-      send ? [h("input", field), " ", send, " "] : null,
-      (isIdle || job.state === "done") && row.source
-        ? actionButton("Redo", `${path}/redo`, { step: row.name }, { question, onDone: refresh })
-        : null,
-    ];
-  };
-  const remarks = (row) =>
-    [
-      row.value === null ? "" : toJson(row.value),
-      row.by && `by ${row.by}`,
-      row.attempts > 1 ? `${row.attempts} attempts` : "",
-      row.note,
-    ]
-      .filter(Boolean)
-      .join("; ");
-  const rows = job.journal.rows.map((row, index) => ({ ...row, index }));
-  const resolve = (label, choice, question) =>
-    job.journal.choices.includes(choice)
-      ? actionButton(label, `${path}/resolve`, { choice }, { question, onDone: refresh })
-      : null;
-  return section(
-    "Journal",
-    h(
-      "ul",
-      { class: "reasons" },
-      job.journal.waits.map((text) => h("li", null, text)),
-    ),
-    job.journal.choices.length
-      ? h(
-          "p",
-          null,
-          resolve("Same call", "same", "Give this call the recorded result?"),
-          " ",
-          resolve("New call", "new", "Run this call as a new one?"),
-        )
-      : null,
-    Object.keys(job.journal.state).length ? [h("h3", null, "Published state"), jsonText(job.journal.state)] : null,
-    job.journal.is_cut
-      ? h("p", null, link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show the whole history"))
-      : null,
-    table(
-      `The last ${rows.length} calls and acts`,
-      [
-        ["Call", (row) => [row.name, " ", h("small", null, row.source)]],
-        ["State", (row) => badge(row.status)],
-        ["Started", (row) => absoluteTime(row.started_unix_ms)],
-        ["Took", (row) => (["done", "failed"].includes(row.status) ? took(row.took_ms) : "")],
-        ["Arguments", (row) => (row.arguments === null ? "" : toJson(row.arguments))],
-        ["Result", remarks],
-        ["", actions],
-      ],
-      rows,
-      (row) => `${row.index} ${row.name}`,
-    ),
-    job.state === "later" ? actionButton("Wake now", `${path}/wake`, {}, { onDone: refresh }) : null,
-  );
-}
-
-/** A value as typed: JSON, or else the text itself. */
-function parsed(text) {
-  try {
-    return parseJson(text || "null");
-  } catch {
-    return text;
-  }
-}
-
 const took = (ms) => (ms < 10_000 ? formatShortDuration(ms) : formatDuration(ms));
 
 function timeline(job) {
@@ -297,7 +213,6 @@ function liveLog(job, draw) {
 
 /** Close the log when another page is opened. */
 export function leave() {
-  typed.clear();
   log.source?.close();
   log = { id: "", source: null, text: "", attempt: 0 };
 }

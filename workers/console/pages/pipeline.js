@@ -1,21 +1,37 @@
-// One pipeline: a diagram of its stages, what each waits for, and the possible actions.
+// One pipeline: its stages as a graph and on a time axis, down to each job, and the possible actions.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { toJson } from "./json.js";
 import { conditions } from "./gates.js";
-import { actionButton, badge, elapsedTime, link, pageHeader, relativeTime, section } from "./components.js";
-import { plural } from "./format.js";
+import { absoluteTime, actionButton, badge, facts, link, pageHeader, section } from "./components.js";
+import { formatShortDuration, plural } from "./format.js";
+import { stageGraph } from "./stage_graph.js";
+import { jobRow } from "./stage_job.js";
+import { detail, timeAxis } from "./time_axis.js";
 
-const WIDE = 168,
-  HIGH = 58,
-  GAP_X = 48,
-  GAP_Y = 18;
 const FAILED_SHOWN = 10;
+const ENDED = ["done", "failed", "cancelled", "skipped"];
 
 export const topic = "all"; // the progress of a stage is that of its jobs
 export const title = ({ name }) => `Pipeline ${name}`;
-export const load = ({ name }) => get(`/api/pipelines/${name}?brief=1`);
+
+/** The query names the selected `stage`, the job `after` which its list begins, and the selected `job`. */
+export async function load({ name, query }) {
+  const data = await get(`/api/pipelines/${name}?brief=1`);
+  const urgent = ["failed", "gate", "running", "cancelled"].flatMap((state) =>
+    data.stages.filter((each) => stateOf(data, each) === state),
+  );
+  const selected = data.stages.find((each) => each.name === query.get("stage")) ?? urgent[0] ?? data.stages.at(-1);
+  const at = `/api/pipelines/${name}/stages/${encodeURIComponent(selected.name)}`;
+  const after = query.get("after") ?? "";
+  const unlessGone = (error) => (error.status === 404 ? null : Promise.reject(error)); // its stage may run anew
+  const [page, job] = await Promise.all([
+    get(`${at}?after=${encodeURIComponent(after)}`),
+    query.has("job") ? get(`${at}/jobs/${encodeURIComponent(query.get("job"))}`).catch(unlessGone) : null,
+  ]);
+  return { ...data, selected, after, page, job };
+}
 
 export function view(data, _route, { refresh }) {
   const at = `/api/pipelines/${data.id}`;
@@ -65,72 +81,137 @@ export function view(data, _route, { refresh }) {
           )
         : null,
     ),
-    h(
-      "p",
-      { class: "quiet" },
-      data.id,
-      ", started ",
-      relativeTime(data.started_unix_ms),
-      data.schedule ? [" by schedule ", link(`/schedules/${data.schedule}`, data.schedule)] : null,
+    facts(
+      ["Schedule", data.schedule && link(`/schedules/${data.schedule}`, data.schedule)],
+      ["Started", absoluteTime(data.started_unix_ms)],
+      [runs ? "Running for" : "Took", formatShortDuration((data.ended_unix_ms || Date.now()) - data.started_unix_ms)],
+      ["Retries", data.retries || ""],
+      ["Started by", data.user],
+      ["Parameters", Object.keys(data.info?.params ?? {}).length > 0 && h("code", null, toJson(data.info.params))],
+      ["Id", h("code", null, data.id)],
     ),
     data.cause ? h("p", { class: "bad" }, data.cause) : null,
-    diagram(data.stages),
-    section(
-      "Stages",
-      data.stages.map((stage) =>
-        h(
-          "section",
-          { class: "stage", "data-key": stage.name, id: `stage-${stage.name}` },
-          h("h3", null, stage.name, " ", badge(stage.state), " ", h("small", null, elapsedTime(stage.since_unix_ms))),
-          h("p", null, progress(stage)),
-          stage.when === "success"
-            ? null
-            : h(
-                "p",
-                { class: "quiet" },
-                stage.when === "failure"
-                  ? "It runs only after a failure."
-                  : "It runs also after a failure or a cancel.",
-              ),
-          stage.cause ? h("p", { class: "bad" }, stage.cause) : null,
-          stage.unrun.map((text) => h("p", { class: "bad" }, text)),
-          stage.state === "waiting"
-            ? null
-            : (stage.opened_by ?? []).map((text) => h("p", { class: "quiet" }, `It opened because ${text}`)),
-          stage.waits_for ? ["It opens when", conditions(stage.waits_for)] : null,
-          Object.entries(stage.failed)
-            .slice(0, FAILED_SHOWN)
-            .map(([job, state]) => failedJob(stage, job, state)),
-          !runs && ["failed", "cancelled", "done"].includes(stage.state) && (data.state !== "done" || stage.failures)
-            ? actionButton(
-                `Retry from ${stage.name}`,
-                `${at}/retry`,
-                { stage: stage.name },
-                { question: `Continue ${data.title} from ${stage.name}?`, ...reloads },
-              )
-            : null,
-          !runs && stage.state === "done"
-            ? actionButton(
-                `Run ${stage.name} anew`,
-                `${at}/retry`,
-                { stage: stage.name, again: true },
-                {
-                  question: `Run ${stage.name} and the stages after it anew? Their results are deleted, and successful jobs are repeated.`,
-                  ...reloads,
-                },
-              )
-            : null,
-        ),
-      ),
+    stageGraph(
+      data.stages.map((stage) => ({ ...stage, ...summary(data, stage), isSelected: stage === data.selected })),
     ),
+    section("Timeline", timeAxis(data.stages.map((stage) => stageRow(data, stage, refresh)))),
   ];
 }
 
-function failedJob(stage, job, state) {
+const pathTo = (data, stage, more = {}) =>
+  `/pipelines/${data.id}?${new URLSearchParams({ stage: stage.name, ...more })}`;
+const neededBy = (data, stage) => data.stages.filter((each) => stage.needs.includes(each.name));
+
+/** The state of a stage; "gate" if it waits although the stages before it have ended. */
+function stateOf(data, stage) {
+  if (
+    stage.waits_for &&
+    !stage.waits_for.holds &&
+    stage.when === "success" &&
+    neededBy(data, stage).every((each) => ENDED.includes(each.state))
+  )
+    return "gate";
+  return stage.state === "open" ? "running" : stage.state;
+}
+
+function summary(data, stage) {
+  const state = stateOf(data, stage);
+  const note =
+    state === "gate" ? `waits for ${stage.signals[0] ?? "its gate"}` : stage.opened_unix_ms ? progress(stage) : state;
+  return { state, note, path: pathTo(data, stage) };
+}
+
+function stageRow(data, stage, refresh) {
+  const row = {
+    key: stage.name,
+    id: `stage-${stage.name}`,
+    label: stage.name,
+    spans: spansOf(data, stage),
+    ...summary(data, stage),
+  };
+  if (stage !== data.selected) return row;
+  const { job, page, after } = data;
+  const jobs = new Map([...page.jobs, ...(job ? [job] : [])].map((each) => [each.id, each]));
+  return {
+    ...row,
+    details: !job && details(data, stage, refresh),
+    children: [...jobs.values()].map((each) =>
+      jobRow(each, pathTo(data, stage, { after, job: each.id }), each === job),
+    ),
+    footer: (after || page.after) && [
+      after && link(row.path, "← First jobs"),
+      " ",
+      page.after && link(pathTo(data, stage, { after: page.after }), "More jobs →"),
+    ],
+  };
+}
+
+/** The wait of a stage since those before it have ended, and its work. */
+function spansOf(data, stage) {
+  const [state, opened] = [stateOf(data, stage), stage.opened_unix_ms];
+  const ends = neededBy(data, stage).map((each) => (ENDED.includes(each.state) ? each.since_unix_ms : Infinity));
+  const from = Math.max(data.started_unix_ms, ...ends);
+  const wait = {
+    from,
+    to: opened || Date.now(),
+    isWait: true,
+    state: opened ? "later" : "gate",
+    title: "waited to open",
+  };
+  if (!opened) return state === "gate" ? [wait] : [];
+  const work = { from: opened, to: ENDED.includes(state) ? stage.since_unix_ms : Date.now(), state, title: state };
+  return from < opened ? [wait, work] : [work];
+}
+
+function details(data, stage, refresh) {
+  const retry = (label, body, question) =>
+    actionButton(
+      label,
+      `/api/pipelines/${data.id}/retry`,
+      { stage: stage.name, ...body },
+      { question, onDone: refresh },
+    );
+  const when = { failure: "only after a failure", always: "also after a failure or a cancel" };
+  const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
+  const before = neededBy(data, stage).map((each, at) => [at > 0 && ", ", link(pathTo(data, each), each.name)]);
+  return [
+    h("h3", null, stage.name, " ", badge(stage.state)),
+    facts(
+      ["Jobs", progress(stage)],
+      ["Opened", absoluteTime(stage.opened_unix_ms)],
+      ["Rounds of retries", stage.rounds || ""],
+      ["Runs", when[stage.when]],
+      ["After", before.length > 0 && before],
+    ),
+    [stage.errors.length ? "" : stage.cause, ...stage.unrun].map((text) => h("p", { class: "bad" }, text)),
+    detail(
+      "It opened because",
+      stage.state !== "waiting" && stage.opened_by.length > 0 && h("p", null, stage.opened_by.join("; ")),
+    ),
+    detail("It opens when", stage.waits_for && conditions(stage.waits_for)),
+    detail("Failed jobs", failed.length > 0 && failed.map(([job, state]) => failedJob(data, stage, job, state))),
+    ENDED.includes(data.state) &&
+      h(
+        "div",
+        { class: "acts" },
+        ["failed", "cancelled", "done"].includes(stage.state) &&
+          (data.state !== "done" || stage.failures > 0) &&
+          retry(`Retry from ${stage.name}`, {}, `Continue ${data.title} from ${stage.name}?`),
+        stage.state === "done" &&
+          retry(
+            `Run ${stage.name} anew`,
+            { again: true },
+            `Run ${stage.name} and the stages after it anew? Their results are deleted, and successful jobs are repeated.`,
+          ),
+      ),
+  ];
+}
+
+function failedJob(data, stage, job, state) {
   const failure = stage.errors.find((each) => each.job === job);
   return [
-    h("p", null, link(`/jobs/${job}`, job), " ", badge(state)),
-    failure ? h("pre", null, `${failure.name} ${toJson(failure.args)}\n${failure.cause}`) : null,
+    h("p", null, link(pathTo(data, stage, { job }), job), " ", badge(state)),
+    failure && h("pre", { tabindex: 0 }, `${failure.name} ${toJson(failure.args)}\n${failure.cause}`),
   ];
 }
 
@@ -143,70 +224,4 @@ function progress(stage) {
     stage.open ? `, ${stage.open} open` : "",
     failed ? `, ${failed} failed` : "",
   ].join("");
-}
-
-/** The stages from left to right, each after those that it depends on. */
-function diagram(stages) {
-  const depth = {};
-  const byName = Object.fromEntries(stages.map((stage) => [stage.name, stage]));
-  const depthOf = (name) =>
-    (depth[name] ??= Math.max(-1, ...byName[name].needs.filter((need) => need in byName).map(depthOf)) + 1);
-  const columns = [];
-  for (const { name } of stages) {
-    columns[depthOf(name)] ??= [];
-    columns[depthOf(name)].push(name);
-  }
-  const most = Math.max(...columns.map((column) => column.length));
-  const at = {};
-  for (const [x, column] of columns.entries()) {
-    for (const [y, name] of column.entries()) {
-      at[name] = { x: x * (WIDE + GAP_X) + 2, y: (y + (most - column.length) / 2) * (HIGH + GAP_Y) + 2 };
-    }
-  }
-  const width = columns.length * (WIDE + GAP_X) - GAP_X + 4;
-  const height = most * (HIGH + GAP_Y) - GAP_Y + 4;
-  const edge = (from, to) => {
-    const x1 = at[from].x + WIDE,
-      y1 = at[from].y + HIGH / 2,
-      x2 = at[to].x,
-      y2 = at[to].y + HIGH / 2;
-    return h("path", {
-      class: "edge",
-      "data-state": byName[from].state,
-      d: `M${x1},${y1}C${x1 + GAP_X / 2},${y1} ${x2 - GAP_X / 2},${y2} ${x2},${y2}`,
-    });
-  };
-  const short = (text, most) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);
-  return h(
-    "div",
-    {
-      class: "drawing",
-      tabindex: 0,
-      role: "group",
-      "aria-label": "Stages from left to right; the list below has the same information",
-    },
-    h(
-      "svg",
-      { width, height, viewBox: `0 0 ${width} ${height}`, "aria-hidden": "true" },
-      stages.flatMap((stage) => stage.needs.filter((need) => need in byName).map((need) => edge(need, stage.name))),
-      stages.map((stage) =>
-        h(
-          "g",
-          { class: "box", "data-state": stage.state, transform: `translate(${at[stage.name].x},${at[stage.name].y})` },
-          h("rect", { width: WIDE, height: HIGH, rx: 8 }),
-          h("text", { x: 12, y: 24, class: "name" }, short(stage.name, 16)),
-          h(
-            "text",
-            { x: 12, y: 44 },
-            short(
-              stage.signals.length
-                ? `waits for ${stage.signals[0]}`
-                : `${stage.state} · ${stage.done}/${Math.max(stage.listed, stage.open + stage.done + stage.failures)}`,
-              22,
-            ),
-          ),
-        ),
-      ),
-    ),
-  );
 }

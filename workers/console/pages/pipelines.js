@@ -1,7 +1,8 @@
 // Running and ended pipelines.
 
 import { get } from "./api.js";
-import { h } from "./dom.js";
+import { formValues, h } from "./dom.js";
+import { formatShortDuration } from "./format.js";
 import { badge, emptyText, link, pageHeader, relativeTime, section, table } from "./components.js";
 
 export const topic = "pipelines";
@@ -9,20 +10,45 @@ export const title = () => "Pipelines";
 
 export async function load({ query }) {
   const after = query.get("running");
+  const text = query.get("text") ?? "";
   const [running, ended] = await Promise.all([
     get(`/api/pipelines${after ? `?after=${encodeURIComponent(after)}` : ""}`), // without a query it is preloaded
-    get(`/api/pipelines?ended&after=${encodeURIComponent(query.get("ended") ?? "")}`),
+    get(`/api/pipelines?ended&order=newest&${new URLSearchParams({ after: query.get("ended") ?? "", text })}`),
   ]);
-  return { running, ended };
+  return { running, ended, text };
 }
 
-export function view({ running, ended }) {
+export function view({ running, ended, text }, _route, { go }) {
+  const filter = (event) => {
+    event.preventDefault();
+    go(`/pipelines?${new URLSearchParams(formValues(event.currentTarget))}`);
+  };
+  const field = h("input", {
+    name: "text",
+    type: "search",
+    value: text,
+    placeholder: "nightly failed",
+    "data-own": true,
+  });
   return [
     pageHeader("Pipelines"),
     running.pipelines.length ? list("Oldest first", running.pipelines) : emptyText("No pipeline is running."),
     running.after ? link(`/pipelines?running=${running.after}`, "More running pipelines →") : null,
-    ended.pipelines.length ? section("Ended", list("Oldest first", ended.pipelines)) : null,
-    ended.after ? link(`/pipelines?ended=${ended.after}`, "More ended pipelines →") : null,
+    section(
+      "Ended",
+      h(
+        "form",
+        { class: "filters", onsubmit: filter },
+        h("label", null, "Name, day or state", field),
+        h("button", null, "Filter"),
+      ),
+      ended.pipelines.length
+        ? list("Newest first", ended.pipelines)
+        : emptyText(ended.after ? "None found so far." : "None found."),
+    ),
+    ended.after
+      ? link(`/pipelines?${new URLSearchParams({ ended: ended.after, text })}`, "More ended pipelines →")
+      : null,
   ];
 }
 
@@ -30,7 +56,7 @@ function list(caption, pipelines) {
   return table(
     caption,
     [
-      ["pipeline", (each) => link(`/pipelines/${each.id}`, each.title)],
+      ["pipeline", (each) => [link(`/pipelines/${each.id}`, each.title), h("span", { class: "cause" }, each.cause)]],
       ["state", (each) => badge(each.state)],
       [
         "stages",
@@ -44,7 +70,7 @@ function list(caption, pipelines) {
           ),
       ],
       ["started", (each) => relativeTime(each.started_unix_ms)],
-      ["", (each) => h("span", { class: "cause" }, each.cause)],
+      ["took", (each) => formatShortDuration((each.ended_unix_ms || Date.now()) - each.started_unix_ms), "number"],
     ],
     pipelines,
     (each) => each.id,

@@ -1,58 +1,78 @@
-// One schedule: its form, which shows the next due times while the user types, and its history.
+// One schedule: its form, which shows the due times while the user edits, its runs, and its history.
 
-import { get, isAllowed, post } from "./api.js";
-import { formValues, h } from "./dom.js";
+import { get, post } from "./api.js";
+import { h } from "./dom.js";
 import {
   absoluteTime,
   actionButton,
+  askToConfirm,
   badge,
   emptyText,
   errorText,
+  facts,
   link,
   notify,
   pageHeader,
   relativeTime,
   section,
 } from "./components.js";
-import { browserZone, formatClock, formatWeekday, zone } from "./format.js";
+import { addDays } from "./dates.js";
+import { plural } from "./format.js";
 import { toJson } from "./json.js";
-import { changedSettings, fieldsOf, NEW_RULE, RULE_FIELDS, ruleOf } from "./schedule_fields.js";
-import { pageOf, runSections } from "./runs.js";
+import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
+import { pageOf, runList } from "./runs.js";
+import { Draft } from "./schedule_draft.js";
+import { scheduleForm } from "./schedule_form.js";
+import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
 
 const NEW = "new";
 const TYPING_MS = 150; // delay after the last key before the due times are requested
-const OVERLAP = {
-  skip: "skip this time",
-  queue: "run afterwards",
-  cancel_old: "cancel the previous job",
-  allow: "run both",
-};
-let preview = { next: [], error: "" }; // the due times of the edited rule
-let previews = 0; // number of requested previews
-let edits = null; // unsaved values of the form, if any
+let draft = null;
+let month = ""; // of the calendar; the current one if empty
+let signature = null; // of the function in the form
+let typing = 0;
 
 export const topic = "all"; // the state of a run is that of its jobs
 export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${name}`);
-export const enter = () => {
-  preview = { next: [], error: "" };
-  previews++;
-  edits = null;
-};
-export const isUnsaved = () => edits !== null;
+export const isUnsaved = () => Boolean(draft?.isEdited);
+
+export function enter() {
+  [draft, month, signature] = [null, "", null];
+  resetGrid();
+}
 
 export async function load({ name }) {
-  if (name !== NEW) {
-    const schedule = await get(`/api/schedules/${name}`);
-    return schedule.removed ? schedule : { ...schedule, activity: await get(`/api/schedules/${name}/runs`) };
+  const at = `/api/schedules/${name}`;
+  const schedule = name === NEW ? { name: "", revision: 0, isNew: true } : await get(at);
+  if (schedule.removed) return schedule;
+  const current = isUnsaved() ? draft : new Draft(schedule);
+  const { job } = current.fields;
+  if (signature?.job !== job) signature = { job, ...(await get(`/api/signature?job=${encodeURIComponent(job)}`)) };
+  const data = { ...schedule, signature, preview: await previewOf(at, current), past: [] };
+  if (schedule.isNew) return data;
+  const [activity, grid, past] = await Promise.all([
+    get(`${at}/runs`),
+    get(`${at}/grid?${gridQuery()}`),
+    data.preview.month && get(`${at}/grid?days=31&last=${addDays(`${data.preview.month}-01`, 30)}`),
+  ]);
+  return { ...data, activity, grid, past: past?.days };
+}
+
+/** The due times with the edited rule, or why there are none. The other fields need not be valid yet. */
+async function previewOf(at, current) {
+  try {
+    return await post(`${at}/preview?month=${month}`, {
+      ...current.ruleSettings(),
+      ...(current.schedule.isNew && { job: "preview" }),
+    });
+  } catch (error) {
+    return { error: error.message };
   }
-  const { next } = await post("/api/schedules/try", { rule: NEW_RULE }).catch(() => ({ next: [] })); // the form also works without them
-  return { name: "", history: [], isNew: true, next };
 }
 
 export function view(data, _route, tools) {
   const { refresh, go } = tools;
   const at = `/api/schedules/${data.name}`;
-  const kind = data.pipeline ? "pipeline" : "job";
   if (data.removed) {
     return [
       pageHeader(data.name, actionButton("Restore", `${at}/undo`, {}, { style: "strong", onDone: refresh })),
@@ -61,273 +81,108 @@ export function view(data, _route, tools) {
       history(data, at, refresh),
     ];
   }
+  if (!isUnsaved()) draft = new Draft(data);
+  if (data.isNew) return [pageHeader("New schedule"), editor(data, tools)];
+  const parts = [editor(data, tools), runGrid(data, data.grid, data.activity.backfill, tools)];
+  const skipped = data.state.skipped_in_a_row;
+  const last = data.activity.runs.at(-1);
   return [
-    data.isNew
-      ? pageHeader("New schedule")
-      : pageHeader(
-          [data.name, " ", data.paused ? badge("paused") : null],
-          actionButton(
-            "Run now",
-            `${at}/run`,
-            {},
-            { question: runQuestion(data), onDone: ({ job }) => go(pageOf(job)) },
-          ),
-          data.paused
-            ? actionButton("Resume", `${at}/resume`, {}, { onDone: refresh })
-            : actionButton("Pause", `${at}/pause`, {}, { onDone: refresh }),
-          data.history.length > 1
-            ? actionButton(
-                "Undo the last edit",
-                `${at}/undo`,
-                {},
-                {
-                  onDone: () => {
-                    enter();
-                    return refresh();
-                  },
-                },
-              )
-            : null,
-          actionButton(
-            "Remove",
-            `${at}/remove`,
-            {},
-            { question: `Remove schedule ${data.name}? It can be restored.`, onDone: refresh },
-          ),
-        ),
-    data.isNew
-      ? null
-      : h(
+    pageHeader(
+      [data.name, " ", data.paused ? badge("paused") : null],
+      actionButton("Run now", `${at}/run`, {}, { question: runQuestion(data), onDone: ({ job }) => go(pageOf(job)) }),
+      data.paused
+        ? actionButton("Resume", `${at}/resume`, {}, { onDone: refresh })
+        : actionButton("Pause", `${at}/pause`, {}, { onDone: refresh }),
+      data.history.length > 1 &&
+        actionButton("Undo the last edit", `${at}/undo`, {}, { onDone: () => discard(refresh) }),
+      actionButton(
+        "Remove",
+        `${at}/remove`,
+        {},
+        { question: `Remove schedule ${data.name}? It can be restored.`, onDone: () => discard(refresh) },
+      ),
+    ),
+    h(
+      "section",
+      null,
+      facts(
+        ["When", data.rule_words],
+        ["Next", relativeTime(data.next_unix_ms)],
+        ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
+        ["Not ended", data.unended !== last?.id && data.unended && link(pageOf(data.unended), "an earlier run")],
+      ),
+      skipped > 0 &&
+        h(
           "p",
-          null,
-          data.rule_words,
-          data.next_unix_ms
-            ? [
-                ". Next: ",
-                absoluteTime(data.next_unix_ms),
-                ` in ${zone} `,
-                h("small", null, relativeTime(data.next_unix_ms)),
-              ]
-            : null,
-          data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null,
+          { class: "bad" },
+          `It has skipped ${plural(skipped, "due time")} because the previous run had not ended.`,
         ),
-    drift(data),
-    h("div", { class: "beside" }, form(data, tools), due(data)),
-    data.isNew ? null : runSections(data, data.activity, refresh),
-    data.isNew ? null : history(data, at, refresh),
+      drift(data),
+    ),
+    data.pipeline ? parts.reverse() : parts,
+    h("div", { class: "beside" }, runList(at, data.activity.runs, refresh), history(data, at, refresh)),
   ];
 }
 
-function form(data, { draw, refresh, go }) {
-  const stored = fieldsOf(data);
-  const type = edits?.type ?? stored.type;
-  const change = (event) => {
-    const fields = formValues(event.currentTarget.form ?? event.currentTarget);
-    edits = { revision: data.revision ?? 0, ...edits, ...fields };
-    if (RULE_FIELDS.includes(event.target.name)) showPreview(ruleOf(data, fields), draw);
+function editor(data, tools) {
+  const { draw, refresh } = tools;
+  const onChange = () => {
     draw();
+    clearTimeout(typing);
+    typing = setTimeout(refresh, TYPING_MS);
   };
-  const save = async (event) => {
-    event.preventDefault();
-    const fields = formValues(event.currentTarget);
-    try {
-      const name = data.name || fields.name;
-      const body = {
-        ...changedSettings(data, fields),
-        why: fields.why,
-        revision: edits?.revision ?? data.revision ?? 0,
-      };
-      const { warnings } = await post(`/api/schedules/${encodeURIComponent(name)}/set`, body);
-      enter();
-      notify([`${name} is saved`, ...warnings].join("; "));
-      if (data.isNew) go(`/schedules/${name}`, { replace: true });
-      else refresh();
-    } catch (error) {
-      notify(error instanceof SyntaxError ? `Arguments or parameters: ${error.message}` : errorText(error), "bad");
-    }
+  const showMonth = (other) => {
+    month = other;
+    refresh();
   };
-  const field = (label, name, value, more = {}) =>
-    h(
-      "label",
-      { "data-key": name },
-      label,
-      h("input", { name, value, "data-own": true, oninput: change, autocomplete: "off", spellcheck: "false", ...more }),
-    );
-  const choice = (label, name, value, options) =>
-    h(
-      "label",
-      { "data-key": name },
-      label,
-      h(
-        "select",
-        { name, onchange: change, "data-own": true },
-        Object.entries(options).map(([each, text]) => h("option", { value: each, selected: each === value }, text)),
-      ),
-    );
+  const heading = data.paused
+    ? "Due times if it were resumed"
+    : isUnsaved()
+      ? "Due times after saving"
+      : "Next due times";
   return h(
-    "form",
-    { class: "form", onsubmit: save, "data-key": `${data.name} ${edits?.revision ?? data.revision ?? 0}` },
-    data.isNew
-      ? field("Name", "name", "", {
-          required: true,
-          pattern: "[A-Za-z0-9_.@\\-]+",
-          title: "Letters, digits or any of _ . @ -",
-        })
-      : null,
-    choice("Rule", "type", type, { cron: "cron expression", every: "fixed interval", once: "once" }),
-    type === "cron"
-      ? field("Minute, hour, day, month, day of the week", "line", stored.line, { required: true, class: "code" })
-      : null,
-    type === "every"
-      ? field("Interval in seconds", "seconds", stored.seconds, {
-          type: "number",
-          min: "0.001",
-          step: "any",
-          required: true,
-        })
-      : null,
-    type === "once"
-      ? field(`Time, in ${browserZone}`, "at", stored.at, {
-          type: "datetime-local",
-          step: 1,
-          required: true,
-        })
-      : null,
-    field("Time zone", "zone", stored.zone, { list: "zones", required: true }),
+    "div",
+    { class: "beside", "data-key": "editor" },
+    scheduleForm(draft, data, { onChange, onSave: () => save(tools), onDiscard: () => discard(refresh) }),
     h(
-      "datalist",
-      { id: "zones" },
-      Intl.supportedValuesOf("timeZone").map((each) => h("option", { value: each })),
+      "div",
+      { class: "previews" },
+      nextTimes(heading, data.preview),
+      !data.preview.error && scheduleMonth(data.preview, data.past, data.paused, showMonth),
     ),
-    data.pipeline
-      ? h(
-          "p",
-          null,
-          `It starts ${data.runs}, with the stages ${data.pipeline.stages.map((stage) => stage.name).join(", ")}.`,
-        )
-      : [
-          field("Job function", "job", stored.job, { required: true }),
-          h(
-            "label",
-            { "data-key": "args" },
-            "Arguments, as JSON",
-            h(
-              "textarea",
-              { name: "args", rows: 4, class: "code", "data-own": true, oninput: change, spellcheck: "false" },
-              stored.args,
-            ),
-          ),
-          field("Queue", "queue", stored.queue, { required: !data.isNew, placeholder: "as declared" }),
-        ],
-    choice("If the previous job has not ended", "overlap", stored.overlap, OVERLAP),
-    data.pipeline && (edits?.overlap ?? data.overlap) === "cancel_old"
-      ? choice("The cancelled pipeline", "cancel", stored.cancel, {
-          soft: "still cleans up",
-          hard: "skips its clean-up",
-        })
-      : null,
-    h(
-      "details",
-      { "data-key": "calendar" },
-      h("summary", null, "Calendar"),
-      h(
-        "div",
-        { class: "form" },
-        choice("Days", "days", stored.days, { all: "all days", working: "working days only" }),
-        field("Not on the public holidays of", "holidays", stored.holidays, { placeholder: "US, DE-BY, NYSE" }),
-        field("Not on these days", "exclude", stored.exclude, { placeholder: "2027-12-24, 2027-12-31" }),
-        field("First day", "first_day", stored.first_day, { type: "date" }),
-        field("Last day", "last_day", stored.last_day, { type: "date" }),
-      ),
-    ),
-    h(
-      "details",
-      { "data-key": "runs" },
-      h("summary", null, "Deadlines and parameters"),
-      h(
-        "div",
-        { class: "form" },
-        field("Must start by", "start_by", stored.start_by, { placeholder: "07:00 or 90m" }),
-        field("Must finish by", "finish_by", stored.finish_by, { placeholder: "07:00 or 90m" }),
-        field("Parameters, as JSON", "params", stored.params, { class: "code" }),
-      ),
-    ),
-    field("Reason, for the history", "why", ""),
-    edits && data.revision && edits.revision !== data.revision
-      ? h(
-          "p",
-          { class: "bad" },
-          "Somebody else has changed this schedule. Reload the page to see the changes; until then it cannot be saved.",
-        )
-      : null,
-    isAllowed("/api/schedules/set")
-      ? h("div", { class: "acts" }, h("button", { class: "strong" }, data.isNew ? "Create" : "Save"))
-      : null,
   );
 }
 
-function due(data) {
-  const next = preview.next.length || preview.error ? preview.next : (data.next ?? []);
-  return h(
-    "aside",
-    { "aria-live": "polite" },
-    h(
-      "h2",
-      null,
-      preview.next.length
-        ? "Due times with the new rule"
-        : data.paused
-          ? "Due times if it were resumed"
-          : "Next due times",
-    ),
-    preview.error ? h("p", { class: "bad" }, preview.error) : null,
-    next.length ? h("p", { class: "quiet" }, `in ${next[0].zone}`) : null,
-    next.length
-      ? h(
-          "ol",
-          { class: "due" },
-          next.map((each) =>
-            h(
-              "li",
-              null,
-              h("strong", null, formatWeekday(each.unix_ms, each.zone), " ", each.there.slice(0, 16).replace("T", " ")),
-              each.zone === zone
-                ? null
-                : h(
-                    "small",
-                    null,
-                    ` ${formatWeekday(each.unix_ms, zone)} ${formatClock(each.unix_ms, zone)} in ${zone}`,
-                  ),
-            ),
-          ),
-        )
-      : preview.error
-        ? null
-        : emptyText("Change the rule to see the next ten due times."),
-  );
+/** Show before and after, and then store exactly that: both requests name the revision that was edited. */
+async function save({ refresh, go }) {
+  const { schedule, fields } = draft;
+  const name = schedule.name || fields.name;
+  const at = `/api/schedules/${encodeURIComponent(name)}`;
+  const verb = schedule.isNew ? "Create" : "Save";
+  try {
+    const body = { ...draft.settings(), why: fields.why, revision: schedule.revision };
+    const preview = await post(`${at}/preview`, body);
+    if (!preview.changes.length) return notify("Nothing has changed.");
+    if (document.querySelector("dialog[open]")) return; // a double click
+    if (!(await askToConfirm(`${verb} ${name} like this?`, verb, comparison(preview, schedule.paused)))) return;
+    await post(`${at}/set`, body);
+    notify(`${name} is saved`);
+    discard(schedule.isNew ? () => go(`/schedules/${name}`, { replace: true }) : refresh);
+  } catch (error) {
+    notify(errorText(error), "bad");
+  }
 }
 
-/** Request the due times of the edited rule. */
-function showPreview(rule, draw) {
-  const current = ++previews;
-  setTimeout(async () => {
-    if (current !== previews) return;
-    let found;
-    try {
-      found = { next: (await post("/api/schedules/try", { rule })).next, error: "" };
-    } catch (error) {
-      found = { next: [], error: error.message };
-    }
-    if (current !== previews) return; // the rule has changed again
-    preview = found;
-    draw();
-  }, TYPING_MS);
+/** Forget the edits, and show what is stored. */
+function discard(show) {
+  if (draft) draft.edits = {};
+  return show();
 }
 
 /** The question before a run, which uses the stored schedule and not the form. */
 function runQuestion(data) {
   const args = data.pipeline ? "" : ` with ${toJson(data.job.args).slice(0, 300)}`;
-  return `Run ${data.runs}${args} now?${edits ? " Your changes in the form are not saved, and do not apply." : ""}`;
+  return `Run ${data.runs}${args} now?${isUnsaved() ? " Your changes in the form are not saved, and do not apply." : ""}`;
 }
 
 /** How the schedule differs from the code or file that declares it. */
@@ -372,12 +227,7 @@ function history(data, at, refresh) {
                 `Restore version ${edit.number}`,
                 `${at}/undo`,
                 { to: edit.number },
-                {
-                  onDone: () => {
-                    enter();
-                    return refresh();
-                  },
-                },
+                { onDone: () => discard(refresh) },
               )
             : null,
         ),

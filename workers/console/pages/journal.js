@@ -1,0 +1,178 @@
+// The calls of a durable function on a time axis, with what a person can do about each.
+
+import { absoluteTime, actionButton, badge, facts, jsonText, link, section } from "./components.js";
+import { h } from "./dom.js";
+import { parseJson } from "./json.js";
+import { logText } from "./log.js";
+import { detail, timeAxis } from "./time_axis.js";
+
+const WAITS = {
+  sleep: "Sleep",
+  asyncio: "asyncio",
+  wait: "Wait for",
+  result: "Wait for jobs",
+  first: "Wait for the first event",
+  timeout: "Time limit",
+};
+const WORDS = {
+  ...WAITS,
+  enqueue: "Start",
+  undo: "Undo:",
+  state: "Publish",
+  now: "Read the time",
+  saved: "Loop position",
+};
+const JOB_ID = /^[\w.@-]+:[0-9a-f]{21}$/;
+
+/** The journal of a job; `query` names the selected call. */
+export function journal(job, query, refresh) {
+  const { rows, waits, choices, state, is_cut: isCut } = job.journal;
+  const page = `/jobs/${encodeURIComponent(job.id)}`;
+  const keyOf = (row) => `${row.name} ${row.started_unix_ms}`;
+  const selected =
+    rows.find((row) => keyOf(row) === query.get("step")) ?? rows.findLast((row) => row.can_answer) ?? rows.at(-1);
+  const act = (label, action, body, question) =>
+    actionButton(label, `/api${page}/${action}`, body, { question, onDone: refresh });
+  const resolve = (label, choice, question) => choices.includes(choice) && act(label, "resolve", { choice }, question);
+  const axisRow = (row) => ({
+    key: keyOf(row),
+    path: `${page}?${query.has("full") ? "full&" : ""}step=${encodeURIComponent(keyOf(row))}`,
+    label: callOf(row).label,
+    note: [
+      row.attempts > 1 && `${row.attempts} attempts`,
+      row.status !== "done" && row.status,
+      row.by && `by ${row.by}`,
+    ]
+      .filter(Boolean)
+      .join(" · "),
+    state: row.status === "waiting" ? "gate" : row.status,
+    spans: spansOf(row, job.ending?.ended_unix_ms ?? Date.now()),
+    details: row === selected && details(job, row, act),
+  });
+  return section(
+    "Journal",
+    h(
+      "div",
+      { class: "head" },
+      h(
+        "ul",
+        { class: "reasons" },
+        waits.map((text) => h("li", null, text)),
+      ),
+      h(
+        "div",
+        { class: "acts" },
+        resolve("Same call", "same", "Give this call the recorded result?"),
+        resolve("New call", "new", "Run this call as a new one?"),
+        job.state === "later" && act("Wake now", "wake", {}, "Continue this function now?"),
+      ),
+    ),
+    rows.length > 0 && timeAxis(rows.map(axisRow)),
+    isCut && h("p", null, `These are the last ${rows.length} calls. `, link(`${page}?full`, "Show the whole history")),
+    Object.keys(state).length > 0 && [h("h3", null, "Published state"), jsonText(state)],
+  );
+}
+
+/** The kind of a call and its name for people, from one such as "@wait.packed#1". */
+function callOf({ name }) {
+  const [, kind, subject, count] = name.match(/(?:^|\/)(?:@(\w+)\.?)?([^/]*?)(?:#(\d+))?$/);
+  const words = [WORDS[kind] ?? kind, kind !== "result" && subject, count > 1 && `(${count})`];
+  return { kind, label: words.filter(Boolean).join(" ") };
+}
+
+/** A step has only its first start and its last end, so the pauses between its attempts are within its bar. */
+function spansOf(row, now) {
+  const { started_unix_ms: from, status, attempts } = row;
+  const to = from + row.took_ms;
+  if (callOf(row).kind in WAITS)
+    return [
+      {
+        from,
+        to: status === "waiting" ? now : to,
+        isWait: true,
+        state: status === "waiting" ? "gate" : "later",
+        title: "waited",
+      },
+    ];
+  if (status === "waiting")
+    return [
+      { from, to, state: attempts ? "failed" : "later", title: "its attempts so far" },
+      { from: to, to: now, isWait: true, state: "retried", title: "waits for its retry" },
+    ];
+  return [
+    {
+      from,
+      to: status === "running" ? now : to,
+      state: status === "done" && attempts > 1 ? "retried" : status,
+      title: attempts > 1 ? `${attempts} attempts` : status,
+    },
+  ];
+}
+
+function details(job, row, act) {
+  const { kind, label } = callOf(row);
+  const named = kind === "enqueue" ? [row.value].flat() : kind === "result" ? row.note.split(" ") : [];
+  const children = named.filter((each) => JOB_ID.test(each));
+  const log = job.attempts.map((each) => each.log).join("");
+  return [
+    h("h3", null, label, " ", badge(row.status)),
+    facts(
+      ["Record", row.name],
+      ["Called at", row.source],
+      ["Started", absoluteTime(row.started_unix_ms)],
+      ["Attempts", row.attempts || ""],
+      ["Until", row.status === "waiting" && absoluteTime(row.due_unix_ms)],
+      ["By", row.by],
+    ),
+    h("p", null, row.error.includes(row.note) ? "" : row.note),
+    actions(job, row, act),
+    detail("Arguments", row.arguments !== null && jsonText(row.arguments)),
+    children.length
+      ? detail(
+          "Jobs",
+          h(
+            "ul",
+            null,
+            children.map((id) => h("li", null, link(`/jobs/${id}`, id))),
+          ),
+        )
+      : detail("Result", row.value !== null && jsonText(row.value)),
+    detail("Last error", row.error && logText(row.error)),
+    detail("Log of the function", log && logText(log)),
+  ];
+}
+
+function actions(job, row, act) {
+  const isIdle = ["later", "dead"].includes(job.state);
+  const id = `value of ${row.name}`.replaceAll(" ", "-");
+  const value = () => {
+    const field = document.getElementById(id);
+    if (!(field instanceof HTMLInputElement)) throw new Error("the call no longer waits");
+    return parsed(field.value);
+  };
+  const send = row.signal
+    ? act("Send", "signal", () => ({ signal: row.signal, value: value() }), `Send the signal ${row.signal}?`)
+    : isIdle &&
+      row.can_answer &&
+      act("Answer", "answer", () => ({ step: row.name, value: value() }), `Set the result of ${row.name}?`);
+  return h(
+    "div",
+    { class: "acts" },
+    send && [
+      h("input", { id, "aria-label": `Value for ${row.name}`, placeholder: "JSON or text", "data-own": true }),
+      send,
+    ],
+    (isIdle || job.state === "done") &&
+      row.source &&
+      act("Redo", "redo", { step: row.name }, `Forget ${row.name} and all later records, and run their steps again?`),
+  );
+}
+
+/** A value as typed: JSON, or else the text itself. */
+function parsed(text) {
+  try {
+    return parseJson(text || "null");
+  } catch {
+    return text;
+  }
+}

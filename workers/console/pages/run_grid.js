@@ -1,0 +1,244 @@
+// The runs of a schedule as a grid of days by stages, and the form that runs some of the days again.
+
+import { isAllowed, post } from "./api.js";
+import { actionButton, askToConfirm, errorText, notify } from "./components.js";
+import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
+import { formValues, h } from "./dom.js";
+import { formatShortDuration, plural } from "./format.js";
+import { pageOf } from "./runs.js";
+
+const MARKS = { done: "✓", failed: "✕", running: "•", gate: "!", waiting: "", cancelled: "–" };
+const WORDS = { gate: "waits at its gate", missing: "no run recorded" };
+const NARROW = matchMedia("(max-width: 56rem)");
+let lastShown = ""; // today if empty
+let period = { first: "", last: "" }; // to run again
+
+export function resetGrid() {
+  lastShown = "";
+  period = { first: "", last: "" };
+}
+
+/** The query for the days that are shown. */
+export const gridQuery = () => `days=${NARROW.matches ? 7 : 21}&last=${lastShown}`;
+
+export function runGrid(schedule, { stages, days }, backfill, { draw, refresh }) {
+  const path = `/api/schedules/${schedule.name}/backfill`;
+  const today = todayIn(schedule.rule.zone);
+  const choose = (first, last) => {
+    period = { first, last };
+    draw();
+  };
+  const move = (step) => {
+    lastShown = addDays(days.at(-1).day, step * days.length);
+    if (lastShown >= today) lastShown = "";
+    refresh();
+  };
+  const mayChoose = isAllowed(path) && !backfill;
+  const longest = Math.max(1, ...days.map((each) => each.longest_ms));
+  const column = (day) => ({
+    "data-day": day,
+    class: period.first && period.first <= day && day <= (period.last || today) ? "chosen" : null,
+  });
+  const heading = ({ day, longest_ms: ms }) => {
+    const label = [h("small", null, formatDay(day, { weekday: "short" })), " ", Number(day.slice(8))];
+    const extend = () =>
+      period.first && period.first === period.last ? choose(...[period.first, day].sort()) : choose(day, day);
+    return h(
+      "th",
+      { scope: "col", ...column(day) },
+      h("span", {
+        class: "took",
+        style: { "--share": ms / longest },
+        title: ms ? `took ${formatShortDuration(ms)}` : null,
+      }),
+      mayChoose
+        ? h(
+            "button",
+            { type: "button", class: "plain day", "aria-pressed": String(Boolean(column(day).class)), onclick: extend },
+            label,
+          )
+        : h("span", { class: "day" }, label),
+    );
+  };
+  const row = (title, cellOf) =>
+    h(
+      "tr",
+      null,
+      h("th", { scope: "row" }, title),
+      days.map((each) => h("td", column(each.day), cellOf(each))),
+    );
+  return h(
+    "section",
+    { class: "card run-grid", "data-key": "grid" },
+    pager(
+      ["Runs by day ", h("small", null, `${formatDay(days[0].day)} to ${formatDay(days.at(-1).day)}`)],
+      "days",
+      move,
+    ),
+    h(
+      "div",
+      { class: "scroll", tabindex: 0, role: "region", "aria-label": "Runs by day" },
+      h(
+        "table",
+        null,
+        h(
+          "thead",
+          null,
+          h(
+            "tr",
+            null,
+            h("th", { scope: "col" }, longest > 1 ? `Took up to ${formatShortDuration(longest)}` : "Day"),
+            days.map(heading),
+          ),
+        ),
+        h(
+          "tbody",
+          null,
+          row(stages.length ? "Whole run" : "Run", runCell),
+          stages.map((name) => row(name, (day) => stageCell(day, name))),
+        ),
+      ),
+    ),
+    h(
+      "ul",
+      { class: "key" },
+      [...Object.keys(MARKS), "missing"]
+        .filter((state) => stages.length || state !== "gate")
+        .map((state) =>
+          h(
+            "li",
+            null,
+            h("span", { class: "cell", "data-state": state, "aria-hidden": "true" }, MARKS[state]),
+            WORDS[state] ?? state,
+          ),
+        ),
+    ),
+    backfill ? progress(path, backfill, refresh) : mayChoose && backfillForm(path, today, choose, refresh),
+  );
+}
+
+function cell(subject, state, href = null, hasGaps = false) {
+  const title = `${subject}: ${WORDS[state] ?? state}${hasGaps ? "; some due times have no run" : ""}`;
+  return h(
+    href ? "a" : "span",
+    {
+      class: hasGaps ? "cell gaps" : "cell",
+      href,
+      role: !href && "img",
+      title,
+      "aria-label": title,
+      "data-state": state,
+    },
+    state === "missing" ? "" : (MARKS[state] ?? "–"),
+  );
+}
+
+function runCell({ day, run, runs, has_gaps: hasGaps }) {
+  if (!run) return hasGaps && cell(formatDay(day), "missing");
+  return cell(formatDay(day) + (runs > 1 ? `, the worst of ${runs} runs` : ""), run.state, pageOf(run.id), hasGaps);
+}
+
+function stageCell({ day, stages }, name) {
+  const stage = Object.hasOwn(stages, name) && stages[name];
+  return (
+    stage &&
+    cell(`${name} of ${formatDay(day)}`, stage.state, `/pipelines/${stage.id}?stage=${encodeURIComponent(name)}`)
+  );
+}
+
+function progress(path, backfill, refresh) {
+  const reloads = { onDone: refresh };
+  const question = "Cancel the backfill, including its runs that have not ended?";
+  return h(
+    "div",
+    { class: "backfill acts" },
+    h("progress", { value: backfill.started, max: backfill.total, "aria-hidden": "true" }),
+    h("p", null, `At present, ${backfill.text}.`),
+    backfill.paused
+      ? actionButton("Resume the backfill", `${path}/resume`, {}, reloads)
+      : actionButton("Pause the backfill", `${path}/pause`, {}, reloads),
+    actionButton("Cancel the backfill", `${path}/cancel`, {}, { question, ...reloads }),
+  );
+}
+
+function backfillForm(path, today, choose, refresh) {
+  const start = async (event) => {
+    event.preventDefault();
+    const { first, last, only, max_running } = formValues(event.currentTarget);
+    const body = {
+      first,
+      last: last || null,
+      failed: only.includes("failed"),
+      missing: only.includes("missing"),
+      max_running: max_running ? Number(max_running) : null,
+    };
+    try {
+      const { dues, text } = await post(path, { ...body, dry_run: true });
+      if (!dues.length) notify("This period has no such due time.", "bad");
+      else if (
+        await askToConfirm(
+          `Start ${plural(dues.length, "run")}?`,
+          "Start the backfill",
+          h(
+            "ol",
+            { class: "due" },
+            text.split(", ").map((each) => h("li", null, each)),
+          ),
+        )
+      ) {
+        await post(path, { ...body, last: dues.at(-1) }); // not what has become due while the question was open
+        notify("The backfill is started");
+        choose("", "");
+        await refresh();
+      }
+    } catch (error) {
+      notify(errorText(error), "bad");
+    }
+  };
+  const monday = addDays(today, -weekdayOf(today));
+  const oninput = ({ target: { form } }) => choose(form.first.value, form.last.value);
+  const date = (label, name) =>
+    h(
+      "label",
+      null,
+      label,
+      h("input", { name, type: "date", value: period[name], max: today, required: name === "first", oninput }),
+    );
+  return h(
+    "form",
+    { class: "backfill filters", onsubmit: start },
+    h(
+      "div",
+      { class: "about" },
+      h("h3", null, "Backfill past days"),
+      h("small", null, "Press two days above, or enter them."),
+    ),
+    h("button", { type: "button", onclick: () => choose(addDays(monday, -7), addDays(monday, -1)) }, "Last week"),
+    date("First day", "first"),
+    date("Last day", "last"),
+    h(
+      "label",
+      null,
+      "Due times",
+      h(
+        "select",
+        { name: "only", "data-own": true },
+        ["all", "failed", "missing", "failed or missing"].map((each) => h("option", null, each)),
+      ),
+    ),
+    h(
+      "label",
+      null,
+      "Runs at once",
+      h("input", {
+        name: "max_running",
+        type: "number",
+        min: 1,
+        class: "few",
+        placeholder: "as usual",
+        "data-own": true,
+      }),
+    ),
+    h("button", { class: "strong" }, "Backfill these days"),
+  );
+}

@@ -1,0 +1,237 @@
+// The form of a schedule: when it is due, what it runs, and the rarer settings.
+
+import { isAllowed } from "./api.js";
+import { argumentFields } from "./argument_fields.js";
+import { keepFocus } from "./components.js";
+import { parseCron, range, WEEKDAYS } from "./cron.js";
+import { h } from "./dom.js";
+import { UNITS_MS } from "./schedule_draft.js";
+
+const TYPES = {
+  weekly: "on days of the week",
+  monthly: "on days of the month",
+  every: "at a fixed interval",
+  once: "once",
+  cron: "by a cron expression",
+};
+export const OVERLAP = {
+  skip: "skip this time",
+  queue: "run afterwards",
+  cancel_old: "cancel the previous run",
+  allow: "run both",
+};
+const PRESETS = { "Every day": range(1, 7), Weekdays: range(1, 5), Clear: [] };
+
+const row = (...fields) => h("div", { class: "row" }, fields);
+const part = (title, ...children) => h("fieldset", { class: "part" }, h("legend", null, title), children);
+const folded = (title, ...children) =>
+  h("details", { "data-key": title }, h("summary", null, title), h("div", { class: "part" }, children));
+const suggestions = (id, values) =>
+  h(
+    "datalist",
+    { id },
+    values.map((value) => h("option", { value })),
+  );
+const plainButton = (label, onclick, more = {}) =>
+  h("button", { type: "button", class: "plain", onclick, ...more }, label);
+
+/** The form for a draft; `revision` is the one that is stored by now. */
+export function scheduleForm(draft, { signature, revision }, { onChange, onSave, onDiscard }) {
+  const { schedule, fields } = draft;
+  const controls = controlsOf(draft, onChange);
+  const { field, choice, json } = controls;
+  const mayEdit = isAllowed(schedule.isNew ? "/api/schedules" : `/api/schedules/${schedule.name}/set`);
+  const hasParams = Object.keys(schedule.params ?? {}).length > 0;
+  const onsubmit = (event) => {
+    event.preventDefault();
+    if (mayEdit) onSave();
+  };
+  return h(
+    "form",
+    { class: "form editor", onsubmit, "data-key": `${schedule.name} ${schedule.revision}` },
+    schedule.isNew &&
+      field("Name", "name", {
+        required: true,
+        pattern: "[A-Za-z0-9_.@\\-]+",
+        title: "Letters, digits or any of _ . @ -",
+      }),
+    part(
+      "When",
+      row(choice("It runs", "type", TYPES), field("Time zone", "zone", { list: "zones", required: true })),
+      suggestions("zones", ["UTC", ...Intl.supportedValuesOf("timeZone")]),
+      when(draft, controls, onChange),
+      folded(
+        "Holidays and exceptions",
+        row(
+          choice("Days", "days", { all: "all days", working: "working days only" }),
+          field("Not on the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
+          field("First day", "first_day", { type: "date" }),
+          field("Last day", "last_day", { type: "date" }),
+        ),
+        field("Not on these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
+      ),
+    ),
+    part(
+      "What",
+      schedule.pipeline
+        ? h(
+            "p",
+            null,
+            `It starts ${schedule.runs}, with the stages ${schedule.pipeline.stages.map((stage) => stage.name).join(", ")}.`,
+          )
+        : [
+            row(
+              field("Job function", "job", { required: true, list: "functions" }),
+              field("Queue", "queue", { required: !schedule.isNew, placeholder: "as declared" }),
+            ),
+            suggestions("functions", signature.names),
+            argumentFields(draft, "args", signature.parameters, onChange),
+          ],
+      hasParams && [h("h3", null, "Parameters"), argumentFields(draft, "params", [], onChange)],
+      folded("Edit as JSON", !schedule.pipeline && json("Arguments", "args"), json("Parameters", "params")),
+      folded(
+        "Overlap and deadlines",
+        row(
+          choice("If the previous run has not ended", "overlap", OVERLAP),
+          schedule.pipeline &&
+            fields.overlap === "cancel_old" &&
+            choice("The cancelled pipeline", "cancel", { soft: "still cleans up", hard: "skips its clean-up" }),
+        ),
+        row(
+          field("Must start by", "start_by", { placeholder: "07:00 or 90m" }),
+          field("Must finish by", "finish_by", { placeholder: "07:00 or 90m" }),
+        ),
+      ),
+    ),
+    revision !== schedule.revision &&
+      h(
+        "p",
+        { class: "bad" },
+        "Somebody else has changed this schedule. Discard your changes to see theirs; yours cannot be saved.",
+      ),
+    mayEdit
+      ? h(
+          "div",
+          { class: "submit", "data-key": "submit" },
+          field("Reason, for the history", "why"),
+          h("button", { class: "strong" }, schedule.isNew ? "Create" : "Save"),
+          draft.isEdited && h("button", { type: "button", onclick: onDiscard }, "Discard changes"),
+        )
+      : h("p", { class: "quiet" }, "Your role may not change this schedule."),
+  );
+}
+
+/** Makers of labelled fields that show and change a draft. */
+function controlsOf(draft, onChange) {
+  const { fields } = draft;
+  const oninput = ({ target }) => {
+    draft.set(target.name, target.value);
+    onChange();
+  };
+  const labelled = (label, tag, properties, content = null) =>
+    h(
+      "label",
+      { "data-key": properties.name },
+      label,
+      h(tag, { oninput, autocomplete: "off", spellcheck: "false", ...properties }, content),
+    );
+  return {
+    field: (label, name, more = {}) => labelled(label, "input", { name, value: fields[name], ...more }),
+    json: (label, name) => labelled(label, "textarea", { name, rows: 5, class: "code" }, fields[name]),
+    choice: (label, name, options) =>
+      labelled(
+        label,
+        "select",
+        { name },
+        Object.entries(options).map(([value, text]) => h("option", { value, selected: value === fields[name] }, text)),
+      ),
+  };
+}
+
+function when(draft, { field, choice }, onChange) {
+  const time = { type: "datetime-local", step: "any" };
+  if (draft.kind === "once") return row(field("Date and time", "at", { ...time, required: true }));
+  if (draft.kind === "every")
+    return row(
+      field("Every", "every", { type: "number", min: "0.001", step: "any", required: true }),
+      choice("Unit", "unit", Object.fromEntries(Object.keys(UNITS_MS).map((each) => [each, each]))),
+      field("Counted from", "anchor", time),
+    );
+  const pick = (change) => {
+    draft.pick(change);
+    onChange();
+  };
+  const note =
+    !parseCron(draft.fields.line) &&
+    h(
+      "p",
+      { class: "quiet" },
+      "Days and times cannot be picked for this rule. It stays as it is unless you edit its expression, or choose another kind of rule.",
+    );
+  return [
+    h("div", { class: "part" }, draft.picked ? [dayPicker(draft.picked, pick), timePicker(draft.picked, pick)] : note),
+    row(
+      field(draft.picked ? "The same as a cron expression" : "Minute, hour, day, month, day of the week", "line", {
+        required: true,
+        class: "code",
+      }),
+    ),
+  ];
+}
+
+function dayPicker({ type, days }, pick) {
+  const toggle = (day) =>
+    h(
+      "button",
+      {
+        type: "button",
+        "aria-pressed": String(days.includes(day)),
+        onclick: () => pick({ days: days.includes(day) ? days.filter((each) => each !== day) : [...days, day] }),
+      },
+      type === "weekly" ? WEEKDAYS[day - 1] : day,
+    );
+  return h(
+    "fieldset",
+    null,
+    h("legend", null, "Days"),
+    h(
+      "div",
+      { class: "acts" },
+      h("div", { class: "toggles" }, range(1, type === "weekly" ? 7 : 31).map(toggle)),
+      type === "weekly" && Object.entries(PRESETS).map(([label, days]) => plainButton(label, () => pick({ days }))),
+    ),
+    days.some((day) => day > 28) && h("small", null, "A day is left out in the months that do not have it."),
+  );
+}
+
+function timePicker({ times }, pick) {
+  const remove = (at) => (event) => {
+    pick({ times: times.toSpliced(at, 1) });
+    keepFocus(event.target);
+  };
+  return h(
+    "fieldset",
+    null,
+    h("legend", null, "Times"),
+    h(
+      "div",
+      { class: "acts" },
+      times.map((value, at) =>
+        h(
+          "span",
+          null,
+          h("input", {
+            type: "time",
+            name: "time",
+            value,
+            required: true,
+            "aria-label": `Time ${at + 1}`,
+            oninput: ({ target }) => pick({ times: times.with(at, target.value) }),
+          }),
+          times.length > 1 && plainButton("×", remove(at), { "aria-label": `Remove time ${at + 1}` }),
+        ),
+      ),
+      plainButton("Add a time", () => pick({ times: [...times, ""] }), { "data-key": "add" }),
+    ),
+  );
+}
