@@ -186,6 +186,10 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
         ({"console": {"ingress": {"host": "jobs.test"}}}, "every visitor"),
         ({"networkPolicy": {"clients": [{"podSelector": {"matchLabel": {}}}]}}, "matchLabel"),
         ({"members": {"resources": {"limit": {"memory": "4Gi"}}}}, "limit"),
+        ({"users": {"secret": "a"}}, "set users.enabled"),
+        ({"tls": SECRETS}, "set tls.enabled"),
+        ({"backup": {"upload": FOREIGN}}, "makes no backups"),
+        ({"console": {"ingress": {"className": "a"}}}, "console.ingress.host"),
         ({"tls": {"certManager": True}}, "switches no TLS on"),
         ({"workerDefaults": {"autoscaling": {"minReplicas": 11}}, **SCALED}, "above maxReplicas"),
     ],
@@ -228,8 +232,42 @@ def test_as_a_subchart_with_extra_objects(tmp_path):
 
 
 @needs_helm
-def test_only_members_reach_the_peer_port():
-    objects = rendered({})
+def test_unused_secrets_are_accepted_in_an_upgrade_or_on_purpose():
+    assert helm("template coord --is-upgrade", {"users": {"secret": "a"}}).returncode == 0
+    off = {"enabled": False}
+    assert rendered({"users": off | {"secret": "a"}, "tls": off | SECRETS}) == rendered({})
+
+
+def worker_containers(values):
+    return [each for each in containers(rendered(values)) if each["name"] == "worker"]
+
+
+@needs_helm
+def test_the_lists_of_a_worker_add_to_the_defaults():
+    key, old, new = ({"name": name, "value": value} for name, value in ("K1", "L1", "L2"))
+    first, second = ({"secretRef": {"name": name}} for name in "ab")
+    own = MAIL | {"extraEnv": [new], "envFrom": [second]}
+    workers = {"a": own, "b": own | {"mergeLists": False}, "c": MAIL | {"extraEnv": []}, "d": MAIL}
+    defaults = {"extraEnv": [key, old], "envFrom": [first]}
+    found = worker_containers({"workerDefaults": defaults, "workers": workers})
+    assert [each["env"][1:] for each in found] == [[key, new], [new], [], [key, old]]
+    assert [each["envFrom"] for each in found] == [[first, second], [second], [first], [first]]
+
+
+@needs_helm
+@pytest.mark.parametrize(("space", "checked"), [("coord/", "b"), ("shop/", "ab")])
+def test_workers_check_the_space_where_it_matters(space, checked):
+    workers = {"a": MAIL, "b": MAIL | {"autoscaling": ON}, "c": MAIL | {"checkSpace": False}}
+    expected = {"name": "COORD_EXPECT_SPACE", "value": space}
+    found = worker_containers({"space": space, "workers": workers})
+    assert [expected in each["env"] for each in found] == [name in checked for name in workers]
+
+
+@needs_helm
+@pytest.mark.parametrize("values", [{}, {"users": USERS}])
+def test_only_members_reach_the_peer_port(values):
+    objects = rendered(values)
+    assert "OPEN_JOIN" not in str(objects)
     members = only("StatefulSet", objects)["spec"]["selector"]
     policy = only("NetworkPolicy", objects)["spec"]
     sources = [rule["from"] for rule in policy["ingress"] if {"port": 7411} in rule["ports"]]

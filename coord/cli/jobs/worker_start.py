@@ -239,6 +239,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--relay-table", metavar="TABLE", help="The table of that outbox. Default: coord_outbox."
 )
 @click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
+@click.option(
+    "--expect-space",
+    envvar="COORD_EXPECT_SPACE",
+    metavar="SPACE",
+    help="Refuse to start in any other job space. Default: COORD_EXPECT_SPACE.",
+)
 @click.option("--parent-pid", type=int, hidden=True)
 @access_options
 @click.option(
@@ -290,7 +296,8 @@ def start(**options: Any) -> int:
         raise click.UsageError(str(error)) from error
     try:
         serving = {
-            name: options[name] for name in ("endpoints", "read_from", "reload", "until_empty")
+            name: options[name]
+            for name in ("endpoints", "read_from", "reload", "until_empty", "expect_space")
         }
         tally = run(
             _work(settings, options["listen_http"], log, _relays(settings, options), **serving)
@@ -366,6 +373,7 @@ async def _work(
     read_from: ReadFrom,
     reload: bool,
     until_empty: bool,
+    expect_space: str | None,
 ) -> WorkerCounters:
     shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
     shut_down_on_signals(shutdown)
@@ -392,10 +400,8 @@ async def _work(
             if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
                 summary = "the application names other addresses than those this worker uses"
                 structlog.get_logger("workers").warning(summary, application=",".join(own))
+            places = _places(settings, pool, expect_space)
             if until_empty:
-                places = settings.places
-                if places is PLACES_OF_APP:
-                    places = KeyLayout(pool.application.space or places.space)
                 beside = [end_when_empty(client, places, settings.queues, shutdown, relays)]
             else:
                 beside = [each.run() for each in relays]
@@ -405,6 +411,19 @@ async def _work(
                 stack.push_async_callback(_cancel, asyncio.create_task(each))
             await worker.run()
     return worker.tally
+
+
+def _places(settings: WorkerSettings, pool: ChildPool, expected: str | None) -> KeyLayout:
+    """Return the keys of the worker's space, once the application is imported."""
+    places = settings.places
+    if places is PLACES_OF_APP:
+        places = KeyLayout(pool.application.space or places.space)
+    if expected and key_bytes(expected) != places.space:
+        raise click.UsageError(
+            f"the worker's space is {places.space.decode(errors='replace')!r}, but --expect-space "
+            f"or COORD_EXPECT_SPACE is {expected!r}; give the application that space"
+        )
+    return places
 
 
 async def _cancel(task: asyncio.Task[None]) -> None:

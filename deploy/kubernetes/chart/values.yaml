@@ -16,7 +16,7 @@ image:
 imagePullSecrets: []
 
 # The prefix of the keys of jobs, for the steward, the console and the roles. It must be the
-# `space` of the workers' application. Roles that exist do not follow a change.
+# `space` of the workers' application; see workerDefaults.checkSpace. Roles do not follow a change.
 space: coord/
 
 members:
@@ -57,8 +57,13 @@ workers: {}
 #    queues: [mail]
 #    autoscaling: {enabled: true, minReplicas: 0, maxReplicas: 20}
 
-# What each worker has unless it says otherwise. A worker's list replaces the one here.
+# What each worker has unless it says otherwise.
 workerDefaults:
+  # A worker's extraEnv, envFrom, volumes and volumeMounts add to those here, unless it sets them
+  # to []. Its other lists replace those here, and with `false` all do.
+  mergeLists: true
+  # With autoscaling or a changed `space`, a worker does not start in another space.
+  checkSpace: true
   queues: [default]
   slots: 4
   replicas: 1
@@ -122,7 +127,7 @@ networkPolicy:
   clients: []
 
 tls:
-  enabled: false  # for clients
+  enabled: null  # for clients; off, but it must be set if you name their secrets
   allowPlain: false  # also accept clients without TLS, during a switch
   # TLS between members: required, optional (during a switch) or disabled. Default: required with
   # `enabled` and for a new `helm install`; unchanged by `helm upgrade`; disabled in `helm template`.
@@ -135,7 +140,7 @@ tls:
 
 # Requires log-ins. The steward's pod creates the users.
 users:
-  enabled: false
+  enabled: null  # off, but it must be set if you name a secret
   # A secret with the passwords root, worker, enqueuer, operator and viewer. Default: generated, once.
   secret: ""
   generateOffline: false  # also under `helm template`, where each run gives other passwords

@@ -53,7 +53,7 @@ annotations:
 {{/* Those of the initial members, so that growing restarts nothing; clients learn the others. */}}
 {{- define "coord.endpoints" -}}
 {{- range $number := until (int .Values.members.initial) }}
-{{- if $number }},{{ end }}{{ ternary "tls" "tcp" (and $.Values.tls.enabled (not $.Values.tls.allowPlain)) }}://{{ include "coord.fullname" $ }}-{{ $number }}.{{ include "coord.domain" $ }}:7412
+{{- if $number }},{{ end }}{{ if and $.Values.tls.enabled (not $.Values.tls.allowPlain) }}tls{{ else }}tcp{{ end }}://{{ include "coord.fullname" $ }}-{{ $number }}.{{ include "coord.domain" $ }}:7412
 {{- end }}
 {{- end }}
 

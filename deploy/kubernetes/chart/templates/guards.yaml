@@ -1,4 +1,4 @@
-{{/* Refuses values that would cost the quorum or the data. Renders nothing. */}}
+{{/* Refuses values that would cost the quorum or the data, or would have no effect. Renders nothing. */}}
 {{- $members := .Values.members }}
 {{- $name := include "coord.fullname" . }}
 {{- $namespace := .Release.Namespace }}
@@ -23,6 +23,18 @@
 {{- end }}
 {{- if and .Values.tls.certManager (eq $peerTls "disabled") (not .Values.tls.peers) }}
   {{- fail "tls.certManager alone switches no TLS on here: set tls.enabled or tls.peers" }}
+{{- end }}
+{{- /* Version 0.3.0 has accepted these, so an upgrade only warns, in its notes. */}}
+{{- with and .Release.IsInstall (include "coord.unusedSecrets" .) }}
+  {{- fail (trim .) }}
+{{- end }}
+{{- if and (.Values.backup).upload (not .Values.backup.schedule) }}
+  {{- fail "backup.upload alone makes no backups: set backup.schedule" }}
+{{- end }}
+{{- with .Values.console.ingress }}
+  {{- if and (or .className .tlsSecret .annotations) (not .host) }}
+    {{- fail "console.ingress creates nothing without console.ingress.host" }}
+  {{- end }}
 {{- end }}
 {{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
   {{- if and (ne .metadata.name $name) (deepEqual .spec.selector.matchLabels (include "coord.selector" (list $ "member") | fromYaml)) }}

@@ -1,5 +1,17 @@
 {{- range $name, $given := .Values.workers }}
 {{- $worker := mergeOverwrite (deepCopy $.Values.workerDefaults) $given }}
+{{- /* Each list that is merged, with the field by which an entry replaces another. */}}
+{{- range $list, $field := dict "extraEnv" "name" "volumes" "name" "volumeMounts" "mountPath" "envFrom" "" }}
+  {{- with $entries := and $worker.mergeLists (get $given $list) }}
+    {{- $replaced := list }}
+    {{- range $entries }}{{ $replaced = append $replaced (get . $field | default .) }}{{ end }}
+    {{- $kept := list }}
+    {{- range get $.Values.workerDefaults $list | default list }}
+      {{- if not (has (get . $field | default .) $replaced) }}{{ $kept = append $kept . }}{{ end }}
+    {{- end }}
+    {{- $_ := set $worker $list (concat $kept $entries) }}
+  {{- end }}
+{{- end }}
 {{- $own := list $ (printf "worker-%s" $name) }}
 {{- $scaling := $worker.autoscaling }}
 {{- /* The worker takes "a,b" for two queues, so the autoscaler must too. */}}
@@ -44,6 +56,10 @@ spec:
             {{- if eq .name "COORD_USER" }}{{ $user = "" }}{{ end }}
             {{- end }}
             {{- include "coord.clientEnv" (list $ $user) | nindent 12 }}
+            {{- /* Not --space, which would part the worker from the jobs that its application enqueues. Older images ignore a variable. */}}
+            {{- if and $worker.checkSpace (or $scaling.enabled (ne $.Values.space "coord/")) }}
+            - {name: COORD_EXPECT_SPACE, value: {{ quote $.Values.space }}}
+            {{- end }}
             {{- with $worker.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
