@@ -5,7 +5,8 @@ The table in docs/users.md is the outcome. If it differs, the failure prints the
 
 import shlex
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -18,17 +19,22 @@ from click.testing import CliRunner
 import coord
 from coord.cli.main import main
 from coord.cli.ready_made_roles import kinds, permissions_of
+from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Gate, Pipeline, Signal, Stage
+from coord.workers.flows.records import Kind, Record, Status, encode_record
+from coord.workers.flows.steps import encode_value
 from coord.workers.jobs import transitions
-from coord.workers.jobs.durable import Mark, marked
-from coord.workers.jobs.job import Attempt, Job, JobOutcome
+from coord.workers.jobs.durable import RECORDS, FlowKeys, Mark, marked
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.logs import LogPiece, encode_piece, follow_log
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
 from coord.workers.pipelines.spec import JobTemplate
+from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_command
 from tests.workers.console.conftest import Browser, browse, reaching
 
 pytestmark = pytest.mark.integration
@@ -80,6 +86,48 @@ class World:
     def dead(self, queue: str) -> str:
         return self.done(queue, State.DEAD)
 
+    def suspended(self, queue: str) -> str:
+        keys = FlowKeys(AT, JobId.parse(self.durable(queue)))
+        step = Record(Kind.STEP, Status.FAILED, 1)
+        doubt = Record(Kind.SUSPENSION, Status.WAITING, 2, value=encode_value("r"), hint=b"same")
+        self.root.put(keys.prefix + f"{RECORDS}ship#1".encode(), encode_record(step))
+        self.root.put(keys.suspension, encode_record(doubt))
+        return keys.id
+
+    def worker(self, queue: str) -> str:
+        entry = WorkerEntry(self.name(queue), "host", 1, "0", (), 1)
+        lease = self.root.grant(600_000).lease
+        self.root.put(AT.workers + entry.name.encode(), msgspec.json.encode(entry), lease=lease)
+        return entry.name
+
+    @contextmanager
+    def answering_log_requests(self) -> Iterator[None]:
+        """Act as the worker of any job whose log is followed: send a line, and end the job."""
+        start = self.root.get(AT.log_wishes).revision
+
+        def answer() -> None:
+            with self.root.watch(AT.log_wishes, prefix=True, start_revision=start) as watch:
+                for kv in (event.kv for batch in watch for event in batch.events):
+                    if kv.key == AT.log_wishes:
+                        return
+                    if kv.lease:
+                        self._send_last_line(kv.key)
+
+        with ThreadPoolExecutor(1) as pool:
+            answering = pool.submit(answer)
+            try:
+                yield
+            finally:
+                self.root.put(AT.log_wishes)
+            answering.result()
+
+    def _send_last_line(self, request: bytes) -> None:
+        job_id = JobId.parse(AT.job_of_log_wish(request))
+        piece = ops.put(AT.log_piece(request), encode_piece(LogPiece(1, "w", 0, b"text", True)))
+        ending = transitions.end_steps(AT, job_id, Job("f"), JobOutcome(State.DONE, "f", attempt=1))
+        held = AT.queue(job_id.queue).held_by("w") + job_id.item.encode()
+        self.root.txn(success=[piece, ops.delete(held), *ending])
+
     def schedule(self, queue: str) -> str:
         self.app.schedule(name := self.name(queue), "@daily", f.options(queue=queue).call())
         return name
@@ -107,6 +155,15 @@ class Operation:
     http: str | None
 
 
+async def read_live_log(app: App, job_id: str) -> None:
+    pieces = follow_log(await app.store(), JobId.parse(job_id))
+    assert [piece.data async for piece in pieces] == [b"text"]
+
+
+async def drain(app: App, worker: str) -> None:
+    assert await send_command((await app.store()).client, AT, worker, WorkerCommand.DRAIN)
+
+
 IDS = '{"ids": ["%"]}'
 GO = '{"signal": "go"}'
 OPERATIONS = (
@@ -127,6 +184,8 @@ OPERATIONS = (
               "job state %", None),
     Operation("read streams", World.done, lambda app, it: list(app.handle(it).stream()),
               "job stream %", None),
+    Operation("follow a live log", World.running, lambda app, it: app.wait(read_live_log(app, it)),
+              "job logs % --follow", "jobs/%/log"),
     Operation("enqueue", World.queue, lambda app, it: app.jobs.enqueue(it, Job("f")),
               "job submit f --queue %", 'jobs/start {"name": "f", "queue": "%"}'),
     *(
@@ -138,6 +197,13 @@ OPERATIONS = (
               "job wake %", "jobs/%/wake {}"),
     Operation("signal or approve a durable job", World.durable,
               lambda app, it: app.jobs.signal(it, "go"), "job signal % go", f"jobs/%/signal {GO}"),
+    Operation("redo a step", World.suspended, lambda app, it: app.flows.redo(it, "ship"),
+              "job redo % --from ship --yes", 'jobs/%/redo {"step": "ship"}'),
+    Operation("answer a step", World.suspended, lambda app, it: app.flows.answer(it, "ship", 1),
+              "job answer % ship 1", 'jobs/%/answer {"step": "ship"}'),
+    Operation("resolve a suspension", World.suspended,
+              lambda app, it: app.flows.resolve(it, "same"),
+              "job resolve % same", 'jobs/%/resolve {"choice": "same"}'),
     Operation("retry a dead job", World.dead, lambda app, it: app.jobs.replay(it),
               "job retry %", f"jobs/retry {IDS}"),
     Operation("delete a dead job", World.dead, lambda app, it: app.jobs.delete(it),
@@ -162,6 +228,8 @@ OPERATIONS = (
               "schedule pause %", "schedules/%/pause {}"),
     Operation("signal a gate", World.gate, lambda app, it: app.gates.signal(it, "go"),
               "gate signal % go", f"gates/%/signal {GO}"),
+    Operation("drain a worker", World.worker, lambda app, it: app.wait(drain(app, it)),
+              "worker drain %", "workers/%/drain {}"),
     Operation("read the activity log", World.name, None, "activity --limit 1", "activity"),
     Operation("manage users", World.name, None, "user add % --no-password", None),
 )  # fmt: skip
@@ -219,6 +287,8 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, User]]
     assert sorted(KINDS) == list(kinds())
     roles = {kind: permissions_of(kind, AT.space, ()) for kind in KINDS}
     roles |= {f"{kind} of mail": permissions_of(kind, AT.space, ["mail"]) for kind in RESTRICTABLE}
+    # The rows hold without isolation too, which only adds shared keys and groups.
+    roles["enqueuer of mail"] = permissions_of("enqueuer", AT.space, ["mail"], isolated=True)
     folder = tmp_path_factory.mktemp("roles")
     with started_cluster(folder, nodes=1) as cluster, ExitStack() as stack:
         at, enter = cluster.endpoints, stack.enter_context
@@ -226,6 +296,7 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, User]]
         request = users_on(0, *(op for name in roles for op in user_ops(name, "x", *roles[name])))
         assert root.txn(request.compare, request.success).succeeded
         world = World(at, root, enter(App(at, user="root", password=ROOT_PASSWORD)), folder)
+        enter(world.answering_log_requests())
         found = {}
         for name in roles:
             browser = enter(browse(reaching(at, "coord/"), "coord/", shop))
