@@ -19,7 +19,16 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compact, DeleteRange, LeaseGrant, Put, Txn
 from coord.recipes.parts.expiry import KEYS_MAX as LEASE_KEYS
 from coord.simulation.cluster.harness.feed import Feed, load
-from coord.store.blocks import Block, Head, KeyRows, LeaseRows, PackedLeases, PackedRows, UndoRows
+from coord.store.blocks import (
+    PACKED_MAGIC,
+    Block,
+    Head,
+    KeyRows,
+    LeaseRows,
+    PackedLeases,
+    PackedRows,
+    UndoRows,
+)
 from coord.store.blockstream import BlockWriter
 from coord.store.leases import LeaseState
 from coord.store.machine import Store
@@ -45,7 +54,7 @@ def lease_of(number: int) -> int:
 def ended_store(jobs: int, samples: list[KeyValue]) -> Store:
     """Return a store with so many ended jobs, of which the oldest are about to be deleted."""
     older = jobs - min(HISTORY_JOBS, jobs // 2)
-    writer = BlockWriter(is_packed=True)
+    writer = BlockWriter(magic=PACKED_MAGIC)
     chunks = [writer.encode(block) for block in _blocks(jobs, older, samples)]
     feed = Feed(load(b"".join([*chunks, writer.encode(writer.end())])))
     session = feed.do(LeaseGrant(JOB_MS)).lease

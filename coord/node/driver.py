@@ -30,6 +30,7 @@ from coord.node.state.replica import Replica
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex, NodeId
 from coord.protocol.limits import APPEND_INFLIGHT_BYTES_MAX
+from coord.protocol.parts import PartReaders
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Append,
@@ -55,13 +56,17 @@ _SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of t
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
 
-def load_store(chunks: Iterator[bytes], packing: PackingSettings | None = None) -> Store:
-    """Build a store from the chunks of a snapshot; see SnapshotLoader for `packing`.
+def load_store(
+    chunks: Iterator[bytes],
+    packing: PackingSettings | None = None,
+    parts: PartReaders | None = None,
+) -> Store:
+    """Build a store from the chunks of a snapshot; see SnapshotLoader for the other arguments.
 
     Raises:
         ProtocolError: the chunks are not a snapshot.
     """
-    loader = SnapshotLoader(packing)
+    loader = SnapshotLoader(packing, parts)
     for chunk in chunks:
         loader.feed(chunk)
     store = loader.finish()
@@ -103,7 +108,7 @@ class Node:
         meta = recovered.snapshot or SnapshotMeta(0, 0, first_list)
         store = Store()
         if recovered.snapshot:
-            store = load_store(storage.open_snapshot(), settings.packing)
+            store = load_store(storage.open_snapshot(), settings.packing, storage.open_parts())
         restored = Restored(recovered.hard_state, meta, recovered.entries)
         consensus = Consensus(RaftCore(_raft_settings(settings), restored, draw), storage, peers)
         directory = Directory(settings)

@@ -16,7 +16,8 @@ USERS_LEVEL = 2  # users and roles
 DEGRADATION_LEVEL = 3  # the leader raises the space alarms, by the troubles that members report
 PACKED_LEVEL = 4  # snapshots with packed keys
 BUDGET_LEVEL = 5  # entries with a budget
-FEATURE_LEVEL = BUDGET_LEVEL
+PARTS_LEVEL = 6  # incremental snapshots
+FEATURE_LEVEL = PARTS_LEVEL
 """The protocol edition of this version."""
 
 

@@ -40,6 +40,7 @@ from coord.process.file_sync import NO_SYNC_WARNING
 from coord.process.usage import cpu_wait_ms
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.parts import DamagedPart
 from coord.raft.messages import SnapshotMeta
 from coord.store.packer import PackingSettings
 from coord.transport.base import Refusal
@@ -65,6 +66,7 @@ _SWITCH_S = 50e-6
 # delay it.
 _SPIN_MS = 1.0
 _OWN_FILES = 64  # descriptors that clients may not take: the log and the other members need them
+_PART_FILES_SHARE = 8  # and one in so many, for part files
 _STALL_MS = 30.0  # longer loop iterations are logged
 
 
@@ -170,6 +172,7 @@ class _Process:
         self._refusals: deque[Refusal] = deque(maxlen=_REFUSALS_MAX)
         self._round_trips = RoundTrips()
         self._failure: BaseException | None = None  # the first one of the storage
+        self._is_store_whole = True
         # The folder before the ports: for a second start of a member, its error says more.
         try:
             self._disk = RealDisk(str(config.data_dir), syncs=not config.unsafe_no_fsync)
@@ -187,7 +190,8 @@ class _Process:
             on_round_trip=self._round_trips.record,
         )
         if files_max > 0:
-            self._transport.listener.limit_connections(max(files_max - _OWN_FILES, files_max // 2))
+            own_files = _OWN_FILES + files_max // _PART_FILES_SHARE
+            self._transport.listener.limit_connections(max(files_max - own_files, files_max // 2))
         self._stop = _Stop()
         self._stop.install(self._transport.poller.wake)
 
@@ -213,7 +217,7 @@ class _Process:
                 if node.departure:
                     self._folder.end(node.departure)
                 self._hand_over(node)
-            except (Corruption, OSError) as error:  # of a snapshot that was being loaded
+            except (Corruption, OSError) as error:  # of a snapshot or a part that was being read
                 self._fail(error)
             if self._failure is None or isinstance(self._failure, Corruption):
                 storage.close()
@@ -350,7 +354,10 @@ class _Process:
 
     def _fail(self, error: BaseException) -> None:
         """End the loop because the storage has failed; called from any thread."""
-        if isinstance(error, FileNotFoundError):
+        if isinstance(error, DamagedPart):
+            self._is_store_whole = False
+            error = Corruption(str(error))
+        elif isinstance(error, FileNotFoundError):
             error = Corruption(f"{error.filename}: it or its folder is missing")
         if self._failure is None:
             self._failure = error
@@ -365,7 +372,8 @@ class _Process:
             self._disk.close()
             rescue = ""
             if not applying.is_vacated:
-                rescue = self._rescue.save(self._folder.origin, meta, node.store)
+                store = node.store if self._is_store_whole else None
+                rescue = self._rescue.save(self._folder.origin, meta, store)
             raise self._announce(failure, addresses, rescue) from failure
         if isinstance(failure, OSError):
             failure = self._announce(failure, addresses)

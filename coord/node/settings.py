@@ -90,7 +90,11 @@ class NodeSettings:
         return attrs.evolve(
             self,
             memory=plan,
-            packing=attrs.evolve(self.packing, unpacked_keys=unpacked_keys),
+            packing=attrs.evolve(
+                self.packing,
+                unpacked_keys=unpacked_keys,
+                hot_history_bytes=plan.share(32, self.packing.hot_history_bytes),
+            ),
             log_bytes_in_memory=plan.share(24, self.log_bytes_in_memory),
             # A start reads the log since the snapshot into memory.
             snapshot_log_bytes=plan.share(7, self.snapshot_log_bytes),

@@ -67,6 +67,7 @@ RENAMED: dict[str, str] = {
     "coord.recipes.parts.waits": "until_told=until_set",
     "coord.store.dedup": "Writer.keep=record",
     "coord.store.keyspace": "Keyspace.tell_scans=notify_scans",
+    "coord.store.packer": "Packing=PackingSettings",
     "coord.store.restart": "Survey=SnapshotSummary",
     "coord.store.watches": "Sighting=EventBatch",
     "coord.transport.addresses": "let_go=close_listener",

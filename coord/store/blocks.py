@@ -12,6 +12,9 @@ division into blocks depends only on the content, so equal stores give equal byt
 That is format 1, the plain one. Format 2 also has PackedRows and PackedLeases: the packed keys as
 the member happens to hold them, which are then missing from KeyRows. It exists only inside the
 snapshot files of members. Its end block hashes only the block headers, with their checksums.
+
+Format 3 is like format 2, but has only the places of keys and history, which are in part files:
+PageParts for PackedRows, KeyParts for KeyRows, and HistoryParts with one HistorySizes for UndoRows.
 """
 
 from struct import Struct
@@ -22,10 +25,13 @@ from coord.protocol.model import KeyValue
 from coord.store.dedup import WriterState
 from coord.store.leases import LeaseState
 from coord.store.packed.block import PackedBlock
+from coord.store.parts.archive import Segment
+from coord.store.parts.part import Part
 
 VERSION = 1
 MAGIC = b"coordsnp" + bytes((VERSION,))
 PACKED_MAGIC = MAGIC[:-1] + b"\x02"
+PARTS_MAGIC = MAGIC[:-1] + b"\x03"
 BLOCK_HEADER = Struct("<II")
 BLOCK_BYTES_MAX = 256 * 1024 * 1024  # a longer length means that the file is damaged
 
@@ -103,15 +109,44 @@ class PackedLeases(msgspec.Struct, frozen=True, array_like=True, tag=9):
     rows: list[tuple[int, int]]
 
 
+class PageParts(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Pages of packed keys. Each part is a list of PackedBlock, which have places for bytes."""
+
+    rows: list[Part]
+
+
+class KeyParts(msgspec.Struct, frozen=True, array_like=True, tag=11):
+    """Groups of unpacked keys: a hash of their names and revisions, and a list of KeyValue."""
+
+    rows: list[tuple[bytes, Part]]
+
+
+class HistoryParts(msgspec.Struct, frozen=True, array_like=True, tag=12):
+    """The history, oldest first."""
+
+    rows: list[Segment]
+
+
+class HistorySizes(msgspec.Struct, frozen=True, array_like=True, tag=13):
+    """What decides about compaction, so that a start need not read the history; see Footprint."""
+
+    steps: list[tuple[int, int, int]]
+    bulky_revision: int
+
+
 Block = (
     Head
     | LeaseRows
     | WriterRows
     | OriginRows
     | PackedRows
+    | PageParts
     | PackedLeases
     | KeyRows
+    | KeyParts
     | UndoRows
+    | HistoryParts
+    | HistorySizes
     | End
 )
 """In the order of a snapshot."""

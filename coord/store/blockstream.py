@@ -4,7 +4,7 @@ It knows the structure of blocks and their order, but not the meaning of rows. L
 inspecting a file and rewriting one all use this stream.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import blake2b
 from typing import get_args
 from zlib import crc32
@@ -17,15 +17,30 @@ from coord.store.blocks import (
     BLOCK_HEADER,
     MAGIC,
     PACKED_MAGIC,
+    PARTS_MAGIC,
     Block,
     End,
     Head,
+    HistoryParts,
+    HistorySizes,
+    KeyParts,
+    KeyRows,
     PackedLeases,
     PackedRows,
+    PageParts,
+    UndoRows,
 )
+from coord.store.parts.part import PartFile, decoder, encode
 
 _decoder = msgspec.msgpack.Decoder(Block)
 _ORDER = get_args(Block)
+_OF_PARTS = (PageParts, KeyParts, HistoryParts, HistorySizes)
+_FOREIGN_BLOCKS: dict[bytes, tuple[type, ...]] = {
+    MAGIC: (PackedRows, PackedLeases, *_OF_PARTS),
+    PACKED_MAGIC: _OF_PARTS,
+    PARTS_MAGIC: (PackedRows, KeyRows, UndoRows),
+}
+_PIECE_BYTES = 4 * 1024 * 1024  # a block of stored answers can exceed what files and messages take
 
 
 class _SavedEnd(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -69,19 +84,27 @@ def damaged(what: str) -> ProtocolError:
 class BlockWriter:
     """Encodes the blocks of a snapshot, in order."""
 
-    def __init__(self, *, is_packed: bool = False) -> None:
-        self._is_packed = is_packed
+    def __init__(self, *, magic: bytes = MAGIC) -> None:
+        self._magic = magic
         self._count = 0
         self._hasher = blake2b(digest_size=32)
 
     def encode(self, block: Block) -> bytes:
         """Return the bytes of the next block; the first one includes the magic number."""
-        chunk = _framed(msgspec.msgpack.encode(block))
-        magic = b"" if self._count else PACKED_MAGIC if self._is_packed else MAGIC
+        chunk = _framed(encode(block))
+        magic = b"" if self._count else self._magic
         self._count += 1
-        self._hasher.update(magic + (chunk[: BLOCK_HEADER.size] if self._is_packed else chunk))
+        self._hasher.update(magic + (chunk if self._magic == MAGIC else chunk[: BLOCK_HEADER.size]))
         chunk = magic + chunk
         return chunk
+
+    def pieces(self, blocks: Iterable[Block | None]) -> Iterator[bytes]:
+        """Yield the bytes of all blocks and of the end block; an empty piece for each None."""
+        for block in blocks:
+            encoded = b"" if block is None else self.encode(block)
+            for at in range(0, len(encoded) or 1, _PIECE_BYTES):
+                yield encoded[at : at + _PIECE_BYTES]
+        yield self.encode(self.end())
 
     def end(self) -> End:
         """Return the end block with the hash."""
@@ -91,10 +114,14 @@ class BlockWriter:
 class BlockReader:
     """Receives the bytes of a snapshot in pieces of any size, and returns its blocks."""
 
-    def __init__(self, *, allows_packed: bool = False) -> None:
+    def __init__(
+        self, *, allows_packed: bool = False, files: Mapping[int, PartFile] | None = None
+    ) -> None:
         self.is_packed = False
-        """Whether the snapshot has format 2."""
-        self._magics = (MAGIC, PACKED_MAGIC) if allows_packed else (MAGIC,)
+        """Whether the snapshot has format 2 or 3."""
+        self.magic = b""
+        self._decoder = decoder(Block, files) if files else _decoder
+        self._magics = tuple(_FOREIGN_BLOCKS) if allows_packed else (MAGIC,)
         self._left = bytearray()
         self._hasher = blake2b(digest_size=32)
         self._count = 0
@@ -160,17 +187,17 @@ class BlockReader:
                     f"snapshot format {found}; this build reads {read}", ErrorCode.WRONG_VERSION
                 )
             raise damaged("it has no snapshot header")
-        self.is_packed = magic == PACKED_MAGIC
+        self.magic, self.is_packed = magic, magic != MAGIC
         self._hasher.update(magic)
         del self._left[: len(MAGIC)]
         self._started = True
 
     def _take(self, payload: memoryview) -> Block:
         try:
-            block: Block = _decoder.decode(payload)
+            block: Block = self._decoder.decode(payload)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise damaged(f"block {self._count}: {error}") from error
-        if isinstance(block, PackedRows | PackedLeases) and not self.is_packed:
+        if isinstance(block, _FOREIGN_BLOCKS[self.magic]):
             raise damaged(f"block {self._count} does not belong to its format")
         order = _ORDER.index(type(block))
         is_first = self._count == 0

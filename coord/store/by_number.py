@@ -137,7 +137,7 @@ class KeyOrder:
         self._seen = history.revision
 
     def _can_follow(self, history: History) -> bool:
-        if self._seen < history.compact_revision or self.is_idle(history.revision):
+        if not history.can_read(self._seen) or self.is_idle(history.revision):
             return False
         counts = list(map(history.change_count, range(self._seen + 1, history.revision + 1)))
         return max(counts) <= _IDLE_CHANGES and sum(counts) <= max(self.size, _IDLE_CHANGES)
@@ -165,7 +165,7 @@ class KeyOrder:
 
         Their versions are older than the history, so it does not matter how far it was followed.
         """
-        if self._seen < history.compact_revision:
+        if not history.can_read(self._seen):
             return  # it will start again
         low, high = self._low, self._high if self._next is None else self._next
         for kv in kvs:
@@ -311,7 +311,7 @@ def _newest(space: Present, op: Range, want: int) -> list[bytes] | None:
     left = WALK_CHANGES
     revision = min(greatest, history.revision)
     while revision >= max(least, 2):
-        if revision < history.compact_revision:
+        if revision < history.first:
             return None
         left -= history.change_count(revision)
         space.meter.spend(1)

@@ -70,7 +70,7 @@ class ChangesByKey:
             changes_max -= len(page.keys) + len(page.runs)
             if changes_max <= 0:
                 return False
-        oldest = max(history.compact_revision, 2)
+        oldest = max(history.first, 2)
         while self._begins > max(revision, oldest):
             if changes_max <= 0:
                 return False
@@ -108,8 +108,8 @@ class ChangesByKey:
             yield from (row for row in found if row >= (revision, place))
 
     def forget(self) -> None:
-        """Drop the pages before the compacted revision."""
-        compacted = self._history.compact_revision
+        """Drop the pages whose revisions are compacted or evicted."""
+        compacted = self._history.first
         if self._ends < compacted:
             self._pages.clear()  # the revisions after them may be compacted as well
         elif self._pages and self._pages[0].last < compacted:

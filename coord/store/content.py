@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import msgspec
 
 from coord.store.keyspace import Keyspace
-from coord.store.ranges import check_revision, past_slices
+from coord.store.ranges import check_revision, slices_at
 
 _SLICE_KEYS = 500
 _SLICE_BYTES = 1024 * 1024
@@ -29,11 +29,11 @@ def content_at(space: Keyspace, revision: int) -> Iterator[bytes]:
 
 
 def _parts(space: Keyspace, revision: int) -> Iterator[bytes]:
-    packed, pinned = space.packed.frozen(), space.history.pin()
+    slices, pinned = slices_at(space, b"", None, revision), space.history.pin()
     try:
         yield b""
         part, count = bytearray(), 0
-        for kvs in packed.beside(past_slices(space, b"", None, revision)):
+        for kvs in slices:
             if not kvs:
                 yield b""
             for kv in kvs:

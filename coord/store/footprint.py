@@ -6,7 +6,7 @@ summed up in steps, which keeps this record small and tells how far to compact.
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from itertools import islice
+from itertools import islice, takewhile
 
 import attrs
 
@@ -41,6 +41,10 @@ class _Step:
     replaced_bytes: int
     own_bytes: int
 
+    @property
+    def size_bytes(self) -> int:
+        return self.replaced_bytes + self.own_bytes
+
 
 class Footprint:
     """The estimated memory used by a store."""
@@ -52,9 +56,10 @@ class Footprint:
         self._live_revision = 0  # as of this one
         self._steps: deque[_Step] = deque()
         self._replaced_bytes = self._own_bytes = 0  # of all steps
+        self._evicted_bytes = 0  # of the steps that are only in the archive
         self._pinned: deque[tuple[int, int]] = deque()  # compacted steps: last revision and size
         self._counted = (0, 0)  # changes of the next revision, and bytes that they replaced
-        self._next_revision = max(space.history.compact_revision, 2)
+        self._next_revision = max(space.history.first, 2)
         self.changes = 0
         """Number of changes counted so far."""
 
@@ -75,7 +80,33 @@ class Footprint:
         """Estimated size of a snapshot that copies the packed keys."""
         packed = self._space.packed
         saved_bytes = packed.plain_bytes + _ROW_BYTES * packed.count
-        return max(self.snapshot_bytes - saved_bytes, 0) + packed.stored_bytes
+        return max(self.snapshot_bytes - saved_bytes, 0) + packed.stored_bytes + packed.saved_bytes
+
+    @property
+    def incremental_snapshot_bytes(self) -> int:
+        """Estimated size of the next incremental snapshot if all unpacked keys are new."""
+        size_bytes = self._unpacked_bytes(_ROW_BYTES) + self.unsaved_bytes
+        steps = takewhile(lambda step: step.last > self._space.archive.last, reversed(self._steps))
+        return size_bytes + sum(
+            [step.replaced_bytes + step.own_bytes // _MEMORY_PER_ROW for step in steps]
+        )
+
+    @property
+    def unsaved_bytes(self) -> int:
+        """Memory of packed keys that an incremental snapshot would free."""
+        return self._space.packed.unsaved_bytes
+
+    @property
+    def disk_bytes(self) -> int:
+        """Estimated size of the keys and of the archived history in part files."""
+        space = self._space
+        packed_bytes = space.packed.saved_bytes + space.packed.unsaved_bytes
+        return packed_bytes + space.archive.size_bytes + self._unpacked_bytes(_ROW_BYTES)
+
+    def _unpacked_bytes(self, overhead_bytes: int) -> int:
+        packed = self._space.packed
+        size_bytes = max(self.live_bytes - packed.plain_bytes, 0)
+        return size_bytes + overhead_bytes * (self._space.key_count - packed.count)
 
     def snapshot_ms(self, is_packed: bool) -> float:
         """Return the estimated processor time for a snapshot."""
@@ -87,17 +118,18 @@ class Footprint:
     @property
     def memory_bytes(self) -> int:
         """Estimated size of the keys and the history in memory."""
-        packed = self._space.packed
-        unpacked_bytes = _KEY_BYTES * (self._space.key_count - packed.count)
-        unpacked_bytes += max(self.live_bytes - packed.plain_bytes, 0)
-        return unpacked_bytes + packed.stored_bytes + self.past_bytes
+        keys_bytes = self._unpacked_bytes(_KEY_BYTES) + self._space.packed.stored_bytes
+        return keys_bytes + self.past_memory_bytes
 
     @property
     def held_bytes(self) -> int:
         """Estimated memory of all that the store holds, and of what it takes to delete that."""
         space, writers = self._space, self._writers
         held_bytes = self.memory_bytes + sum([size_bytes for _, size_bytes in self._pinned])
-        counted_from = min(space.history.kept_from + 1, self._next_revision)
+        history = space.history
+        # What the compacted revision has replaced is not counted.
+        counted_from = history.kept_from + (history.kept_from <= history.compact_revision)
+        counted_from = min(counted_from, self._next_revision)
         for run in space.runs:  # their values were counted at full size, but are still packed
             if run.packed is not None and run.revision >= counted_from:
                 held_bytes -= run.packed.plain_bytes - run.packed.stored_bytes
@@ -117,6 +149,36 @@ class Footprint:
         self._refresh()
         return self._replaced_bytes + self._own_bytes
 
+    @property
+    def past_memory_bytes(self) -> int:
+        """Size of the history in memory, with the indexes of the archive."""
+        return self.past_bytes - self._evicted_bytes + self._space.archive.cache.index_bytes
+
+    def steps(self) -> list[tuple[int, int, int]]:
+        """Return the sizes of the history, for `restore`; all changes must have been counted."""
+        assert self._next_revision > self._space.revision
+        return [(step.last, step.replaced_bytes, step.own_bytes) for step in self._steps]
+
+    def restore(self, steps: list[tuple[int, int, int]]) -> None:
+        """Begin with the sizes of a history that is wholly in the archive."""
+        self._steps = deque(_Step(*step) for step in steps)
+        self._replaced_bytes = sum([step.replaced_bytes for step in self._steps])
+        self._own_bytes = sum([step.own_bytes for step in self._steps])
+        self._evicted_bytes = self._replaced_bytes + self._own_bytes
+
+    def evict_history(self, archived: int, kept_bytes: int) -> None:
+        """Let the records up to revision `archived` be freed, except the newest `kept_bytes`."""
+        history = self._space.history
+        for step in reversed(self._steps):
+            kept_bytes -= step.size_bytes
+            if kept_bytes < 0:
+                history.evicted_below = max(history.evicted_below, min(step.last, archived) + 1)
+                break
+        evicted = [step.size_bytes for step in self._steps if step.last < history.evicted_below]
+        if history.is_pinned:
+            self._pinned.append((history.evicted_below, sum(evicted) - self._evicted_bytes))
+        self._evicted_bytes = sum(evicted)
+
     def compactable_to(self, past_bytes_max: int) -> int:
         """Return the smallest revision from which the history has at most this size.
 
@@ -128,7 +190,7 @@ class Footprint:
         for step in self._steps:
             if left_bytes <= past_bytes_max:
                 break
-            left_bytes -= step.replaced_bytes + step.own_bytes
+            left_bytes -= step.size_bytes
             target = step.last + 1
         return min(target, self._space.revision)
 
@@ -191,14 +253,20 @@ class Footprint:
             step = steps.popleft()
             self._replaced_bytes -= step.replaced_bytes
             self._own_bytes -= step.own_bytes
-            self._pinned.append((step.last, step.replaced_bytes + step.own_bytes))
+            self._release(step.last, step.size_bytes)
         if steps and steps[0].last == compact_revision and steps[0].replaced_bytes:
             # That revision is kept, but what it replaced is no longer visible.
             self._replaced_bytes -= steps[0].replaced_bytes
-            self._pinned.append((compact_revision, steps[0].replaced_bytes))
+            self._release(compact_revision, steps[0].replaced_bytes)
             steps[0].replaced_bytes = 0
         while self._pinned and self._pinned[0][0] <= self._space.history.kept_from:
             self._pinned.popleft()
+
+    def _release(self, last: int, size_bytes: int) -> None:
+        if last < self._space.history.evicted_below:
+            self._evicted_bytes -= size_bytes
+        else:
+            self._pinned.append((last, size_bytes))
 
     def _count_plain(self, entries: Sequence[Entry], befores: Sequence[KeyValue | None]) -> bool:
         """Count single changes together, which is the common case; False if they are too large."""
@@ -270,7 +338,11 @@ class Footprint:
         self._replaced_bytes += replaced_bytes
         self._own_bytes += own_bytes
         last = self._steps[-1] if self._steps else None
-        if last is None or last.replaced_bytes + last.own_bytes + size_bytes > _STEP_BYTES:
+        if (
+            last is None
+            or last.replaced_bytes + last.own_bytes + size_bytes > _STEP_BYTES
+            or last.last < self._space.history.evicted_below
+        ):
             self._steps.append(_Step(revision, replaced_bytes, own_bytes))
             return
         last.last = revision

@@ -12,6 +12,9 @@ from before the compacted revision counts as "did not exist", unless it was the 
 
 Reading the past costs one step per later version of each key. For a key that changes very often,
 the search alternates between going back and looking forwards from the requested revision.
+
+Records that are in the archive on disk (parts/archive.py) may be evicted. For all code here, they
+are then as if compacted.
 """
 
 from bisect import bisect_left
@@ -37,7 +40,7 @@ _SHIFT = CHUNK_REVISIONS.bit_length() - 1
 _MASK = CHUNK_REVISIONS - 1
 
 
-class Change(msgspec.Struct, frozen=True, gc=False):
+class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A change of a key: the new version, the previous one (maybe a tombstone), and the cause."""
 
     kv: KeyValue
@@ -233,21 +236,25 @@ class Tally(msgspec.Struct, gc=False):
 
 
 class History:
-    """The records of all revisions from `compact_revision` on."""
+    """The records of all revisions from `first` on."""
 
     __slots__ = (
         "_pinned", "_stripped", "_swept", "base", "befores", "bulky_revision", "compact_revision",
-        "records", "revision", "tallies",
+        "evicted_below", "records", "revision", "tallies",
     )  # fmt: skip
 
-    def __init__(self, revision: int = 1, compact_revision: int = 0) -> None:
+    def __init__(
+        self, revision: int = 1, compact_revision: int = 0, evicted_below: int = 0
+    ) -> None:
         self.revision = revision
         """The newest revision; 1 for an empty store."""
         self.compact_revision = compact_revision
         """The compacted revision, before which reads are refused; 0 if there was no compaction."""
+        self.evicted_below = evicted_below
+        """The changes before this revision are only in the archive."""
         self.bulky_revision = 0
         """The newest revision whose record is bulky."""
-        self.base = compact_revision & ~_MASK
+        self.base = self.first & ~_MASK
         self.records: list[list[Entry]] = [[]]
         self.befores: list[list[KeyValue | None]] = [[]]
         self._swept = self.base  # the first revision that sweep() has not processed
@@ -255,8 +262,22 @@ class History:
         self._pinned: list[int] = []
         self.tallies: deque[Tally] = deque(maxlen=TALLIES_MAX)
         """The last tallies, in order. They spare the footprint looking at each change."""
-        for _ in range(self.base, max(compact_revision, 2)):
+        for _ in range(self.base, max(self.first, 2)):
             self.push(None, None)
+
+    @property
+    def first(self) -> int:
+        """The first revision whose record is neither compacted nor evicted."""
+        return max(self.compact_revision, self.evicted_below)
+
+    @property
+    def has_evicted(self) -> bool:
+        """Whether some kept changes are only in the archive."""
+        return self.evicted_below > self.compact_revision
+
+    def can_read(self, revision: int) -> bool:
+        """Whether the keys at a revision can be found without the archive."""
+        return revision >= self.compact_revision and revision + 1 >= self.evicted_below
 
     def push(self, entry: Entry, before: KeyValue | None) -> None:
         """Append the record of the next revision; the caller counts `revision`."""
@@ -428,8 +449,8 @@ class History:
 
     def pin(self) -> int:
         """Keep the current history in memory until `unpin` is called with the returned revision."""
-        self._pinned.append(self.compact_revision)
-        return self.compact_revision
+        self._pinned.append(self.first)
+        return self.first
 
     @property
     def is_pinned(self) -> bool:
@@ -464,10 +485,17 @@ class History:
             items_max -= 1
             self._swept += 1
             if at == _MASK:
-                del self.records[0], self.befores[0]
+                self.records[:] = self.records[1:] or [[]]
+                self.befores[:] = self.befores[1:] or [[]]
                 self.base += CHUNK_REVISIONS
-        if items_max > 0 and self._swept == self.compact_revision >= 2:
+        if items_max > 0 and self._can_strip:
             self._strip(items_max)
+
+    @property
+    def _can_strip(self) -> bool:
+        # A pin after an eviction also protects the versions that its first revision replaced.
+        is_protected = self.evicted_below and self._pinned
+        return self._swept == self.compact_revision >= 2 and not is_protected
 
     def _strip(self, items_max: int) -> None:
         """Free the versions replaced by the compacted revision, which are no longer visible."""
@@ -499,11 +527,11 @@ class History:
         kept_from = self.kept_from
         if self._swept < kept_from:
             return True
-        if kept_from < max(self.compact_revision, 2):
+        if not self._can_strip:
             return False
         return self._stripped < (kept_from, self.change_count(kept_from))
 
     @property
     def kept_from(self) -> int:
-        """The oldest revision that may still be read."""
-        return min(self._pinned, default=self.compact_revision)
+        """The oldest revision whose record may still be read."""
+        return min(self._pinned, default=self.first)

@@ -40,6 +40,7 @@ from coord.store.leases import Leases
 from coord.store.meter import no_pause as no_pause  # released here
 from coord.store.order import OrderedKeys
 from coord.store.packed.table import PackedKeys, merged
+from coord.store.parts.archive import Archive, ArchiveCache
 from coord.store.removals import Removals
 from coord.store.scan import FrozenScan, next_bytes
 
@@ -63,10 +64,33 @@ class Keyspace:
     """The current keys, their indexes, and the history."""
 
     __slots__ = (
-        "account", "changing", "claimed", "current", "deleted", "history", "key_scans", "latest",
-        "leases", "live", "meter", "orders", "origin_order", "origin_scans", "origins", "packed",
-        "pending", "removals", "replaced", "replaced_by", "rollbacks", "runs", "sequenced",
-        "tombstones", "undone_origins", "unpacked_count",
+        "account",
+        "archive",
+        "changing",
+        "claimed",
+        "current",
+        "deleted",
+        "history",
+        "key_scans",
+        "latest",
+        "leases",
+        "live",
+        "meter",
+        "orders",
+        "origin_order",
+        "origin_scans",
+        "origins",
+        "packed",
+        "pending",
+        "removals",
+        "replaced",
+        "replaced_by",
+        "rollbacks",
+        "runs",
+        "sequenced",
+        "tombstones",
+        "undone_origins",
+        "unpacked_count",
     )  # fmt: skip
 
     def __init__(
@@ -110,6 +134,7 @@ class Keyspace:
         self.replaced_by = 0
         """Number of pending changes already included there."""
         self.meter = self.packed.cache.meter
+        self.archive = Archive(ArchiveCache(self.meter))
         self.account = Account()
         """That of the running entry or read."""
         self.unpacked_count = 0
@@ -672,6 +697,7 @@ class Keyspace:
             if self.tombstones.get(old.key) is old:
                 del self.tombstones[old.key]
                 self.deleted.remove(old.key)
+        self.archive = self.archive.compacted(self.history.compact_revision)
         self.orders.tidy(self)
         self._choose_lookups()
         return self.history.has_waste

@@ -11,6 +11,7 @@ check it first (checks.py), so that members of different versions agree.
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from hashlib import blake2b
+from itertools import chain, groupby, takewhile
 from typing import Any
 
 import msgspec
@@ -20,6 +21,7 @@ from coord.protocol import limits
 from coord.protocol.frames import Batch, Budget, WriteFrame
 from coord.protocol.ids import LogIndex, Revision
 from coord.protocol.model import Cause, Event, KeyValue
+from coord.protocol.parts import PartReaders
 from coord.protocol.requests import (
     AlarmReply,
     Claim,
@@ -58,6 +60,8 @@ from coord.store.footprint import Footprint
 from coord.store.lookahead import Lookahead
 from coord.store.meter import no_pause
 from coord.store.packer import Packer, PackingSettings
+from coord.store.parts.incremental import IncrementalSnapshot
+from coord.store.parts.ledger import Ledger
 from coord.store.plain import put_plainly
 from coord.store.reads import answer_get, answer_read, begin_long_read
 from coord.store.rejection import Rejection
@@ -112,6 +116,8 @@ class Store:
         """The work done so far; answers do not depend on it."""
         self.footprint = Footprint(space, self._writers)
         """Estimated memory use; answers do not depend on it."""
+        self.ledger = Ledger()
+        """The parts of its newest incremental snapshot."""
         self.lookahead = Lookahead(self._state)
         """Finds the replies to renewals that are not applied yet."""
         self._handlers: dict[type[WriteOp], Callable[[Any], Reply]] = {
@@ -166,6 +172,11 @@ class Store:
     def packed_count(self) -> int:
         """Those of the live keys that this member has packed."""
         return self._space.packed.count
+
+    @property
+    def has_evicted_history(self) -> bool:
+        """Whether this member has some of the history only on disk."""
+        return self._space.history.has_evicted
 
     @property
     def lease_count(self) -> int:
@@ -470,7 +481,13 @@ class Store:
             detail = f"{first_revision}; compacted up to {history.compact_revision}"
             raise error_from(ErrorCode.COMPACTED, detail)
         revisions = range(max(first_revision, 2), min(last_revision, history.revision) + 1)
-        return [history.events(revision, starts) for revision in revisions]
+        if revisions.start >= history.evicted_below:
+            return [history.events(revision, starts) for revision in revisions]
+        archive = self._space.archive
+        chunks = archive.chunks(revisions.start, min(last_revision, history.evicted_below - 1))
+        events = (archive.event(each, history.compact_revision) for some in chunks for each in some)
+        evicted = [list(some) for _, some in groupby(events, lambda event: event.kv.mod_revision)]
+        return evicted + self.events(history.evicted_below, last_revision, starts)
 
     def changes(
         self, key: bytes, range_end: bytes, revision: int, place: int = 0
@@ -488,6 +505,15 @@ class Store:
             anything is applied. None while history is being sorted, which each call continues.
         """
         space = self._space
+        high = high_of(range_end) if range_end else next_bytes(key)
+        if revision < (first := space.history.evicted_below):
+            if not range_end and 0 < self.mod_revision(key) < revision:
+                return iter(())
+            later = self.changes(key, range_end, first) if space.archive.prepare(revision) else None
+            if later is None:
+                return None
+            archived = space.archive.find(key, high, (revision, place))
+            return chain(takewhile(lambda position: position[0] < first, archived), later)
         if not range_end:
             newest = space.current(key) or space.tombstone_of(key)
             found = space.history.changes_to(newest, revision)
@@ -495,25 +521,52 @@ class Store:
                 return iter([row for row in found if row >= (revision, place)])
         if not self._by_key.prepare(revision, _SORTED_CHANGES):
             return None
-        high = high_of(range_end) if range_end else next_bytes(key)
         return self._by_key.find(key, high, revision, place)
 
     def event(self, revision: int, place: int) -> Event:
         """Return a change of a kept revision by its position, as an event."""
-        return self._space.history.event(revision, place)
+        history, archive = self._space.history, self._space.archive
+        if revision < history.evicted_below:
+            return archive.event(archive.change(revision, place), history.compact_revision)
+        return history.event(revision, place)
 
     def snapshot(self, chunk_bytes: int = CHUNK_BYTES, *, is_packed: bool = False) -> Snapshot:
         """Start a snapshot of the current state, which is read in slices while the store continues.
 
         Args:
             chunk_bytes: target size of a chunk; a large value can make it larger.
-            is_packed: copy packed keys as they are, in format 2; otherwise, equal stores give equal
-                bytes.
+            is_packed: copy packed keys as they are, in format 2, unless history is evicted;
+                otherwise, equal stores give equal bytes.
 
         Returns:
             An iterator of chunks. Close it if it is not exhausted.
         """
         return Snapshot(self._state, chunk_bytes, is_packed)
+
+    def incremental_snapshot(
+        self, files: PartReaders, first_id: int, copy_bytes_max: int, chunk_bytes: int = CHUNK_BYTES
+    ) -> IncrementalSnapshot:
+        """Start a snapshot that writes only what has changed; `adopt` it once it is durable.
+
+        Args:
+            files: the part files of the newest durable snapshot, which it may use again.
+            first_id: new files count up from this random number.
+            copy_bytes_max: how much it may copy in order to give space back.
+            chunk_bytes: target size of a chunk.
+        """
+        while not self.footprint.follow():
+            pass
+        kept = self.ledger.files_to_keep(files, copy_bytes_max)
+        return IncrementalSnapshot(
+            self._state, self.footprint, self.ledger, kept, first_id, chunk_bytes
+        )
+
+    def adopt(self, saved: IncrementalSnapshot, files: PartReaders, hot_history_bytes: int) -> None:
+        """Read packed keys and all but the newest history from the files of a snapshot from now on.
+
+        This has no visible effect, but any later call may raise DamagedPart.
+        """
+        self.ledger = saved.adopt(files, hot_history_bytes)
 
     def content(self, revision: int) -> Iterator[bytes]:
         """Start to encode all keys at a kept revision, in slices while the store continues.

@@ -12,6 +12,7 @@ from operator import gt
 
 import attrs
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.model import KeyValue
 from coord.store.keyspace import Keyspace
@@ -39,6 +40,8 @@ class PackingSettings:
     lease_lead_ms: int = 10_000
     """How long before the end of a lease its keys are unpacked."""
     block_keys: int = KEYS_MAX
+    hot_history_bytes: int = 16 * limits.MIB
+    """So much of the newest history stays in memory although it is on disk."""
 
     def is_crowded(self, unpacked_keys: int) -> bool:
         """Whether so many unpacked keys are too many."""
@@ -154,3 +157,6 @@ class Packer:
             else:
                 self._listed.remove(heappop(heap)[1])
         return True
+
+
+add_old_names(__name__)

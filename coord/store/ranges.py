@@ -4,15 +4,16 @@ Current keys are read from the sorted live keys. For an earlier revision, each l
 candidate is followed back to that revision. The count uses the candidates or the history since
 then, whichever is shorter. Long reads are done in parts, while the store continues.
 
-Packed keys are the same at every revision that can be read. They are searched separately. A
-`Selection` gathers both kinds, so that no read holds much more than an answer may have.
+Packed keys are the same at every revision whose history is in memory. They are searched separately.
+A `Selection` gathers both kinds, so that no read holds much more than an answer may have. For an
+older revision, all keys of the range are read in order, and the archive undoes their changes.
 """
 
 from bisect import bisect_right
 from collections.abc import Generator, Iterator
-from heapq import merge, nlargest, nsmallest
+from heapq import nlargest, nsmallest
 from itertools import chain, islice
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 
 from coord.errors import ErrorCode
 from coord.protocol.model import KeyValue
@@ -59,7 +60,7 @@ def read_range(space: Keyspace, op: Range) -> RangeReply:
         kvs, count = _select(space, op, is_now)
         account.charge_scan(_scanned_keys(space, op, is_now, count))
     else:
-        kv = space.current(op.key) if is_now else space.value_at(op.key, op.revision)
+        kv = space.current(op.key) if is_now else _value_at(space, op.key, op.revision)
         kvs, count = ([], 0) if kv is None else (passing(op, [kv]), 1)
     try:
         reply = _finish(account, op, kvs, space.shown_revision, count)
@@ -75,8 +76,60 @@ def _is_now(space: Keyspace, op: Range) -> bool:
     return op.revision <= 0 or (op.revision == space.revision and not space.pending)
 
 
+def _is_archived(space: Keyspace, revision: int) -> bool:
+    """Whether a read at a revision needs the archive."""
+    history = space.history
+    return revision >= max(history.compact_revision, 1) and not history.can_read(revision)
+
+
+def _value_at(space: Keyspace, key: bytes, at: int) -> KeyValue | None:
+    if not _is_archived(space, at):
+        return space.value_at(key, at)
+    return space.archive.value_at(key, at, space.value_at(key, space.archive.last))
+
+
+def slices_at(space: Keyspace, low: bytes, high: bytes | None, at: int) -> Iterator[list[KeyValue]]:
+    """Return all keys of a range at a kept revision in order, some at a time.
+
+    Callers that let the store go on in between must pin the history at once.
+    """
+    if _is_archived(space, at):
+        archive = space.archive
+        return archive.slices_at(low, high, at, slices_at(space, low, high, archive.last))
+    return space.packed.frozen().beside(past_slices(space, low, high, at), low, high)
+
+
+def _count_archived(space: Keyspace, op: Range) -> int:
+    low, high, archive = op.key, high_of(op.range_end), space.archive
+    count = _count_past(space, low, high, archive.last) + space.packed.count_of(low, high)
+    return count - archive.growth(low, high, op.revision)
+
+
+def _select_archived(space: Keyspace, selection: Selection) -> Iterator[None]:
+    """Add the keys that a selection needs of an archived revision; yield after each part."""
+    op, meter = selection.op, space.meter
+    if op.count_only:
+        return
+    pinned, began = space.history.pin(), meter.work
+    try:
+        for kvs in slices_at(space, op.key, high_of(op.range_end), op.revision):
+            selection.add(kvs)
+            if selection.last is not None and not sorts(selection.order):
+                break
+            if meter.work - began >= PART_KEYS:
+                yield None
+                began = meter.work
+    finally:
+        space.history.unpin(pinned)
+
+
 def _select(space: Keyspace, op: Range, is_now: bool) -> tuple[list[KeyValue], int]:
     """Return the keys that the answer needs, as `Selection.result`, and the count of the range."""
+    if not is_now and _is_archived(space, op.revision):
+        selection = Selection(op, space.account, space.meter)
+        for _ in _select_archived(space, selection):
+            pass
+        return selection.result(), _count_archived(space, op)
     packed, high = space.packed, high_of(op.range_end)
     others = packed.count_of(op.key, high) if packed.count else 0
     count = _count_unpacked(space, op, is_now)
@@ -237,20 +290,16 @@ def _finish(
 
 def _refuse_with_size(space: Keyspace, op: Range, is_now: bool) -> None:
     """Refuse a read with the exact size of its answer, as an entry without a budget must."""
-    low, high, packed = op.key, high_of(op.range_end), space.packed
+    low, high = op.key, high_of(op.range_end)
 
     def found() -> Iterator[KeyValue]:
-        unpacked = (
-            space.unpacked_slices(low, high)
+        slices = (
+            space.packed.beside(space.unpacked_slices(low, high), low, high)
             if is_now
-            else past_slices(space, low, high, op.revision)
+            else slices_at(space, low, high, op.revision)
         )
-        opened = (packed.rows(block, low, high) for block in packed.blocks(low, high))
-        both = [
-            chain.from_iterable(passing(op, kvs) for kvs in each) for each in (unpacked, opened)
-        ]
         most = _most(space, op) if takes_first_keys(op) else None
-        return islice(merge(*both, key=attrgetter("key")), most)
+        return islice(chain.from_iterable(passing(op, kvs) for kvs in slices), most)
 
     def size_of(kv: KeyValue) -> int:
         return len(kv.key) + (0 if op.keys_only else len(kv.value))
@@ -280,6 +329,11 @@ def read_in_parts(space: Keyspace, op: Range) -> Iterator[RangeReply | None]:
     Raises:
         Rejection: as `read_range` does.
     """
+    while _is_archived(space, op.revision) and not space.archive.prepare(op.revision + 1):
+        yield None
+    if not op.range_end:
+        yield read_range(space, op)
+        return
     is_end = op.revision <= 0 and wants_an_end(op)
     if is_end and _is_long_unpacked(space, op):
         order = space.orders.order_for(op)
@@ -289,6 +343,11 @@ def read_in_parts(space: Keyspace, op: Range) -> Iterator[RangeReply | None]:
     check_revision(space, at)
     packed, account = space.packed.frozen(), space.account
     selection = Selection(op, account, space.meter)
+    if _is_archived(space, at):
+        count = _count_archived(space, op)
+        yield from _select_archived(space, selection)
+        yield _finish(account, op, selection.result(), space.revision, count)
+        return
     if is_end or not _is_long_unpacked(space, op):
         count = _count_unpacked(space, op, _is_now(space, op))
         _select_unpacked(space, selection, _is_now(space, op), count)
@@ -329,6 +388,8 @@ def _most(space: Keyspace, op: Range) -> int:
 
 def is_long(space: Keyspace, op: Range) -> bool:
     """Whether a range read processes so many keys that it should be done in parts."""
+    if op.revision and not op.claimed and _is_archived(space, op.revision):
+        return _is_long_archived(space, op)
     if not op.range_end:
         return False
     if space.packed.count and not op.count_only:
@@ -339,6 +400,20 @@ def is_long(space: Keyspace, op: Range) -> bool:
         if len([*islice(steps, PART_BLOCKS)]) == PART_BLOCKS:
             return True
     return _is_long_unpacked(space, op)
+
+
+def _is_long_archived(space: Keyspace, op: Range) -> bool:
+    archive = space.archive
+    if not op.range_end:
+        kv = space.current(op.key)
+        is_unchanged = kv is not None and kv.mod_revision <= op.revision
+        return not (is_unchanged or archive.prepare(op.revision + 1))
+    low, high = op.key, high_of(op.range_end)
+    return (
+        not archive.prepare(op.revision + 1)
+        or space.count(low, high) + space.deleted_count(low, high) > PART_KEYS
+        or archive.change_count(low, high, op.revision) > PART_BLOCKS
+    )
 
 
 def _is_refused(space: Keyspace, op: Range, count: int) -> bool:

@@ -2,31 +2,47 @@
 
 from collections.abc import Callable
 from operator import lt
+from typing import Any
+
+import msgspec
 
 from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
+from coord.protocol.parts import PartReaders
 from coord.store.blocks import (
+    PARTS_MAGIC,
     Block,
     Head,
+    HistoryParts,
+    HistorySizes,
+    KeyParts,
     KeyRows,
     LeaseRows,
     OriginRows,
     PackedLeases,
     PackedRows,
+    PageParts,
     UndoRows,
     WriterRows,
 )
 from coord.store.blockstream import BlockReader, damaged
 from coord.store.dedup import Writers, WriterState
+from coord.store.history import History
 from coord.store.keyspace import Keyspace
 from coord.store.leases import Leases, LeaseState
 from coord.store.machine import Store
 from coord.store.order import OrderedKeys
 from coord.store.packed.block import LEASE, PackedBlock
+from coord.store.packed.page import page_of, pages_of
 from coord.store.packed.table import PackedKeys
 from coord.store.packer import PackingSettings
+from coord.store.parts.archive import Archive, Segment
+from coord.store.parts.ledger import Ledger, SavedPage, block_bytes
+from coord.store.parts.part import Part, PartFile, bytes_of, decoder
 from coord.store.replay import Replay
 from coord.store.state import State
+
+_group_decoder = msgspec.msgpack.Decoder(list[KeyValue])
 
 
 class SnapshotLoader:
@@ -35,11 +51,19 @@ class SnapshotLoader:
     Args:
         packing: the keys of a plain snapshot are packed as they arrive, once there are too many;
             all of them together might not fit into memory otherwise.
+        parts: the part files of an incremental snapshot, from which the store goes on reading.
     """
 
-    def __init__(self, packing: PackingSettings | None = None) -> None:
+    def __init__(
+        self, packing: PackingSettings | None = None, parts: PartReaders | None = None
+    ) -> None:
         self._packing = packing or PackingSettings()
-        self._reader = BlockReader(allows_packed=True)
+        files = {each: PartFile(each, reader) for each, reader in (parts or {}).items()}
+        self._reader = BlockReader(allows_packed=True, files=files)
+        self._page_decoder = decoder(list[PackedBlock], files)
+        self._ledger = Ledger()
+        self._segments: list[Segment] = []
+        self._sizes = HistorySizes([], 0)
         self._blocks: list[PackedBlock] = []
         self._lease_counts: dict[int, int] = {}
         self._packed = PackedKeys()  # from a plain snapshot
@@ -57,6 +81,7 @@ class SnapshotLoader:
 
         Raises:
             ProtocolError: the snapshot is damaged; the loader cannot be used any more.
+            DamagedPart: the same for one of its parts.
         """
         for block in self._reader.feed(piece):
             self._take(block)
@@ -78,6 +103,26 @@ class SnapshotLoader:
             self._origins += block.rows
         elif type(block) is Head:
             self._head = block
+        else:
+            self._take_parts(block)
+
+    def _take_parts(self, block: Block) -> None:
+        ledger = self._ledger
+        if type(block) is PageParts:
+            for part in block.rows:
+                page = page_of(_decoded(self._page_decoder, part))
+                self._blocks += page.blocks
+                ledger.add_page(SavedPage(page, part, block_bytes(page)))
+        elif type(block) is KeyParts:
+            for name, part in block.rows:
+                self._take_keys(_decoded(_group_decoder, part))
+                ledger.groups[name] = ledger.add(part)
+        elif type(block) is HistoryParts:
+            self._segments += block.rows
+            for chunk in (chunk for segment in block.rows for chunk in segment.chunks):
+                ledger.add(chunk.part)
+        elif type(block) is HistorySizes:
+            self._sizes = block
 
     def _take_keys(self, rows: list[KeyValue]) -> None:
         keys = [kv.key for kv in rows]
@@ -107,20 +152,21 @@ class SnapshotLoader:
         self._should_pack = self._packing.test(leases, claimed, below, below, head.time_ms)
         return self._should_pack
 
-    def _packed_keys(self, head: Head, leases: Leases) -> PackedKeys:
+    def _packed_keys(self, below: int, leases: Leases) -> PackedKeys:
         if not self._reader.is_packed:
             return self._packed
         blocks = self._blocks
         if not all(map(lt, [b.last for b in blocks], [b.first for b in blocks[1:]])):
             raise damaged("packed keys are out of order")
-        if any(block.mod_max >= head.compact_revision for block in blocks):
+        if any(block.mod_max >= below for block in blocks):
             raise damaged("a packed key is newer than the history")
         if any(len(block.leases) % LEASE.size for block in blocks):
             raise damaged("the leases of packed keys are malformed")
         for lease in self._lease_counts:
             if lease not in leases.table:
                 raise _lost_lease(lease)
-        return PackedKeys.restored(blocks, self._lease_counts, self._packed.cache)
+        pages = [saved.page for saved in self._ledger.pages.values()] or pages_of(blocks)
+        return PackedKeys.of_pages(pages, self._lease_counts, self._packed.cache)
 
     def _history(self) -> Replay:
         if self._replay is None:
@@ -129,6 +175,17 @@ class SnapshotLoader:
                 self._latest, self._head.revision, self._head.compact_revision, self._packed.cache
             )
         return self._replay
+
+    def _evicted_history(self, head: Head) -> History:
+        """Return the history of an incremental snapshot, all of which stays in the archive."""
+        segments, first = self._segments, max(head.compact_revision, 2)
+        if head.revision >= first and not (
+            segments and segments[0].start <= (first, 0) and segments[-1].last == head.revision
+        ):
+            raise damaged("its history is incomplete")
+        history = History(head.revision, head.compact_revision, head.revision + 1)
+        history.bulky_revision = self._sizes.bulky_revision
+        return history
 
     def finish(self) -> Store:
         """Return the store after all bytes were added.
@@ -139,15 +196,23 @@ class SnapshotLoader:
         self._reader.finish()
         assert self._head is not None
         leases = _restored_leases(self._leases)
-        packed = self._packed_keys(self._head, leases)
-        space = Keyspace(self._history().history(), leases, self._latest, packed)
+        has_parts = self._reader.magic == PARTS_MAGIC
+        below = self._head.revision + 1 if has_parts else self._head.compact_revision
+        packed = self._packed_keys(below, leases)
+        history = self._evicted_history(self._head) if has_parts else self._history().history()
+        space = Keyspace(history, leases, self._latest, packed)
+        if has_parts:
+            space.archive = Archive(space.archive.cache, self._segments, history.revision)
         self._fill(space)
         _check_ascending([row.writer for row in self._writers], "writers")
         state = State(space, Writers.restored(self._writers))
         state.alarms = set(self._head.alarms)
         state.time_ms = self._head.time_ms
         state.applied_index = self._head.applied_index
-        return Store(state)
+        store = Store(state)
+        store.ledger = self._ledger
+        store.footprint.restore(self._sizes.steps)
+        return store
 
     def _fill(self, space: Keyspace) -> None:
         space.live = OrderedKeys.of_sorted(list(self._latest))
@@ -166,6 +231,13 @@ class SnapshotLoader:
             space.origins[key] = origin
             space.claimed[origin] = (*space.claimed.get(origin, ()), key)
         space.origin_order = OrderedKeys.of_sorted(list(space.origins))
+
+
+def _decoded(part_decoder: msgspec.msgpack.Decoder[Any], part: Part) -> Any:
+    try:
+        return part_decoder.decode(bytes_of(part))
+    except msgspec.MsgspecError as error:
+        raise damaged(f"a part is malformed: {error}") from error
 
 
 def _lost_lease(lease: int) -> ProtocolError:

@@ -6,12 +6,14 @@ one block: at most BLOCK_ROWS rows, or as many as reach the chunk size.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
-from itertools import accumulate, islice
-from typing import TypeVar
+from collections.abc import Callable, Generator, Iterator
+from itertools import accumulate, chain, islice, pairwise
+from typing import TypeVar, cast
 
-from coord.protocol.model import KeyValue
+from coord.protocol.model import Cause, KeyValue
 from coord.store.blocks import (
+    MAGIC,
+    PACKED_MAGIC,
     UNDO_CAUSE_SHIFT,
     UNDO_DELETE,
     UNDO_MORE,
@@ -28,7 +30,14 @@ from coord.store.blocks import (
 )
 from coord.store.blockstream import BlockWriter
 from coord.store.dedup import WriterState
-from coord.store.history import CHUNK_REVISIONS, Record, as_change, plain_cause
+from coord.store.history import (
+    CHUNK_REVISIONS,
+    Change,
+    Record,
+    as_change,
+    plain_cause,
+    tombstone,
+)
 from coord.store.packed.block import PackedBlock
 from coord.store.scan import FrozenScan
 from coord.store.state import State
@@ -36,7 +45,7 @@ from coord.store.state import State
 CHUNK_BYTES = 256 * 1024
 BLOCK_ROWS = 500  # limits the time for small rows
 _SLICE_ROWS = 256
-_PIECE_BYTES = 4 * 1024 * 1024  # a block of stored answers can exceed what files and messages take
+_LINKED_CHUNKS = 32  # of the archive, searched for deletes in one slice
 
 K = TypeVar("K", bytes, int)
 T = TypeVar("T")
@@ -44,64 +53,54 @@ V = TypeVar("V")
 
 
 class Snapshot(Iterator[bytes]):
-    """The chunks of a snapshot, in order; together they are the file."""
+    """The chunks of a snapshot, in order; together they are the file. Some may be empty."""
 
     def __init__(self, state: State, chunk_bytes: int, is_packed: bool = False) -> None:
         self.revision = state.space.revision
         self.applied_index = state.applied_index
-        self._writer = BlockWriter(is_packed=is_packed)
-        self._contents = _Contents(state, chunk_bytes)
-        self._blocks = self._contents.blocks(is_packed)
-        self._over = False
-        self._rest = memoryview(b"")  # of the last block
+        self._contents = Contents(state, chunk_bytes)
+        # Format 2 has no packed key that is newer than the compacted revision.
+        self.is_packed = is_packed and not state.space.history.has_evicted
+        writer = BlockWriter(magic=PACKED_MAGIC if self.is_packed else MAGIC)
+        self._pieces = writer.pieces(self._contents.blocks(self.is_packed))
 
     def __iter__(self) -> "Snapshot":
         return self
 
     def __next__(self) -> bytes:
         """Return the next chunk; the work is limited by the chunk size and BLOCK_ROWS."""
-        if self._over:
-            raise StopIteration
-        if not self._rest:
-            block = next(self._blocks, None)
-            if block is None:
-                self.close()
-                return self._writer.encode(self._writer.end())
-            encoded = self._writer.encode(block)
-            if len(encoded) <= _PIECE_BYTES:
-                return encoded
-            self._rest = memoryview(encoded)
-        piece = bytes(self._rest[:_PIECE_BYTES])
-        self._rest = self._rest[_PIECE_BYTES:] or memoryview(b"")  # an empty slice keeps the block
-        return piece
+        return next(self._pieces)
 
     def close(self) -> None:
         """End or abandon the snapshot, so that the store can free its data."""
-        self._over = True
+        self._pieces = iter(())
         self._contents.close()
 
     def __del__(self) -> None:
         self.close()
 
 
-class _Contents:
+class Contents:
     """The state at the start of the snapshot, to be read block by block."""
 
     def __init__(self, state: State, chunk_bytes: int) -> None:
         self._chunk_bytes = chunk_bytes
         self._state = state
         space = state.space
-        self._head = Head(
+        self.head = Head(
             space.revision, space.history.compact_revision, state.time_ms, state.applied_index,
             tuple(sorted(state.alarms)),
         )  # fmt: skip
         self._keys = space.scan_keys()
-        self._packed_keys = space.packed.frozen()
+        self.packed = space.packed.frozen()
         self._packed_leases = space.packed.lease_counts.copy()
         self._origins = space.scan_origins()
         self._leases = space.leases.scan()
         self._writers = state.writers.scan()
         self._pinned: int | None = space.history.pin()
+        self.archive = space.archive
+        self._first = max(space.history.first, 2)  # of the records in memory
+        self._deleted: dict[bytes, int] = {}  # keys whose last evicted change is a delete
         self._base = space.history.base
         self._records = list(space.history.records)
         self._befores = list(space.history.befores)
@@ -112,6 +111,7 @@ class _Contents:
         if self._pinned is not None:
             space.history.unpin(self._pinned)
             self._pinned = None
+        self._records, self._befores, self._deleted = [], [], {}
         for scans, scan in (
             (space.key_scans, self._keys),
             (space.origin_scans, self._origins),
@@ -121,36 +121,72 @@ class _Contents:
             if scan in scans:
                 scans.remove(scan)  # type: ignore[arg-type]
 
-    def blocks(self, is_packed: bool) -> Iterator[Block]:
-        """Yield all blocks except the end block."""
-        yield self._head
+    def blocks(self, is_packed: bool) -> Iterator[Block | None]:
+        """Yield all blocks except the end block, and None after a slice without one; then close."""
+        yield from self.tables()
+        yield from self._as_they_are() if is_packed else self._plain_keys()
+        links = yield from self._find_links()
+        slices = chain(self._undo_slices(), self._evicted_undo_slices(links))
+        yield from map(UndoRows, self._grouped(slices, _undo_sizes))
+        self.close()
+
+    def tables(self) -> Iterator[Block]:
+        """Yield the blocks before the keys."""
+        yield self.head
         for leases in self._grouped(_slices(self._leases), lambda rows: [32] * len(rows)):
             yield LeaseRows(leases)
         for writers in self._grouped(_slices(self._writers), _writer_sizes):
             yield WriterRows(writers)
         for origins in self._grouped(_slices(self._origins), _origin_sizes):
             yield OriginRows(origins)
-        yield from self._as_they_are() if is_packed else self._plain_keys()
-        for undos in self._grouped(self._undo_slices(), _undo_sizes):
-            yield UndoRows(undos)
 
     def _plain_keys(self) -> Iterator[Block]:
-        return map(
-            KeyRows, self._grouped(self._packed_keys.beside(_slices(self._keys)), _key_sizes)
-        )
+        return map(KeyRows, self._grouped(self.packed.beside(_slices(self._keys)), _key_sizes))
 
     def _as_they_are(self) -> Iterator[Block]:
-        packed = self._packed_keys
-        yield from map(PackedRows, self._grouped((p.blocks for p in packed.pages), _block_sizes))
+        for blocks in self._grouped((page.blocks for page in self.packed.pages), _block_sizes):
+            yield PackedRows([block.in_memory() for block in blocks])
+        yield from self.packed_leases()
+        yield from map(KeyRows, self._grouped(self.unpacked_slices(), _key_sizes))
+
+    def packed_leases(self) -> Iterator[Block]:
+        """Yield the numbers of packed keys of the leases."""
         counts = iter(self._packed_leases.items())
         while rows := list(islice(counts, BLOCK_ROWS)):
             yield PackedLeases(rows)
-        compacted = self._head.compact_revision
-        for kvs in self._grouped(_slices(self._keys), _key_sizes):
-            # Some may have been unpacked meanwhile.
-            yield KeyRows(
-                [kv for kv in kvs if kv.mod_revision >= compacted or not packed.get(kv.key)]
-            )
+
+    def unpacked_slices(self) -> Iterator[list[KeyValue]]:
+        """Yield the keys that are not in `packed`, in order."""
+        packed, first = self.packed, self._first
+        for kvs in _slices(self._keys):
+            if self._state.space.packed.count == packed.count:  # it cannot grow during a pin
+                yield kvs
+            else:  # some have been unpacked meanwhile
+                yield [kv for kv in kvs if kv.mod_revision >= first or not packed.get(kv.key)]
+
+    def unarchived_changes(self) -> Iterator[Change]:
+        """Yield the kept changes after the end of the archive, oldest first."""
+        written, deleted = Cause.WRITTEN, Cause.DELETED
+        first, compacted = max(self._first, self.archive.last + 1), self.head.compact_revision
+        entries, befores = (
+            islice(chain.from_iterable(self._records), first - self._base, None),
+            islice(chain.from_iterable(self._befores), first - self._base, None),
+        )
+        revisions = range(first, self.head.revision + 1)
+        for revision, entry, before in zip(revisions, entries, befores, strict=False):
+            if type(entry) is KeyValue:
+                lasting = None if revision == compacted else before
+                yield Change(entry, lasting, written if entry.version else deleted)
+                continue
+            assert type(entry) is Record, "history is whole from its first revision on"
+            if revision == compacted:  # the old values of its runs need not be read
+                for changed in entry.changes:
+                    change = as_change(changed, revision, entry.removed_by)
+                    yield Change(change.kv, self._lasting(change.before, revision), change.cause)
+            elif entry.runs:
+                yield from (as_change(each, revision, entry.removed_by) for each in entry.each())
+            else:
+                yield from cast("list[Change]", entry.changes)
 
     def _grouped(
         self, slices: Iterator[list[V]], sizes_of: Callable[[list[V]], list[int]]
@@ -175,15 +211,62 @@ class _Contents:
         if rows:
             yield rows
 
-    def _undo_slices(self) -> Iterator[list[Undo | bytes]]:
-        """Yield the undo steps of all changes, newest first, back to the compacted revision."""
-        oldest = max(self._head.compact_revision, 2)
+    def _find_links(self) -> Generator[None, None, dict[tuple[bytes, int], int]]:
+        """Find the deletes before keys that were created again after their tombstone's eviction.
+
+        Undo steps need those tombstones. Returns their revisions by the key and revision of the
+        evicted change; `_deleted` has them for the changes in memory.
+        """
+        links: dict[tuple[bytes, int], int] = {}
+        chunks = self.archive.chunks(self.head.compact_revision, self._first - 1)
+        for count, changes in enumerate(chunks, 1):
+            for change in changes:
+                kv = change.kv
+                if not kv.version:
+                    self._deleted[kv.key] = kv.mod_revision
+                elif (deleted := self._deleted.pop(kv.key, 0)) and change.before is None:
+                    links[kv.key, kv.mod_revision] = deleted
+            if count % _LINKED_CHUNKS == 0:
+                yield None
+        return links
+
+    def _linked(self, key: bytes) -> KeyValue | None:
+        return tombstone(key, self._deleted[key]) if key in self._deleted else None
+
+    def _evicted_undo_slices(
+        self, links: dict[tuple[bytes, int], int]
+    ) -> Iterator[list[Undo | bytes]]:
+        """Yield the undo steps of the evicted changes, newest first."""
+        self._deleted = {}
+        chunks = self.archive.chunks(self.head.compact_revision, self._first - 1, backwards=True)
         rows: list[Undo | bytes] = []
-        for revision in range(self._head.revision, oldest - 1, -1):
+        later = size_bytes = 0  # the revision of the previous step
+        for change, earlier in pairwise(chain(chain.from_iterable(chunks), [None])):
+            assert change is not None
+            kv, before, revision = change.kv, change.before, change.kv.mod_revision
+            if before is None and (kv.key, revision) in links:
+                before = tombstone(kv.key, links[kv.key, revision])
+            has_more = earlier is not None and earlier.kv.mod_revision == revision
+            if has_more or later == revision or change.cause is not plain_cause(kv):
+                rows.append(self._undo(kv, before, change.cause, has_more))
+            else:
+                rows.append(self._undo_plain(kv, before))
+            later, size_bytes = revision, size_bytes + (len(before.value) if before else 0)
+            if len(rows) >= _SLICE_ROWS or size_bytes >= self._chunk_bytes:
+                yield rows
+                rows, size_bytes = [], 0
+        yield rows
+
+    def _undo_slices(self) -> Iterator[list[Undo | bytes]]:
+        """Yield the undo steps of the changes in memory, newest first."""
+        rows: list[Undo | bytes] = []
+        for revision in range(self.head.revision, self._first - 1, -1):
             at = revision - self._base
             entry = self._records[at // CHUNK_REVISIONS][at % CHUNK_REVISIONS]
             before = self._befores[at // CHUNK_REVISIONS][at % CHUNK_REVISIONS]
             if type(entry) is KeyValue:
+                if before is None and self._deleted:
+                    before = self._linked(entry.key)
                 is_new = before is None and entry.version
                 rows.append(entry.key if is_new else self._undo_plain(entry, before))
             else:
@@ -209,15 +292,18 @@ class _Contents:
         removed_by = record.removed_by
         for left in range(len(record.changes) - 1, -1, -1):
             change = as_change(record.change(left), revision, removed_by)
-            before = self._lasting(change.before, revision)
-            what = UNDO_DELETE * (not change.kv.version) | UNDO_MORE * (left > 0)
-            yield Undo(before or change.kv.key, what | change.cause << UNDO_CAUSE_SHIFT)
+            before = change.before or self._linked(change.kv.key)
+            yield self._undo(change.kv, before, change.cause, left > 0)
+
+    def _undo(self, kv: KeyValue, before: KeyValue | None, cause: Cause, has_more: bool) -> Undo:
+        what = UNDO_DELETE * (not kv.version) | UNDO_MORE * has_more | cause << UNDO_CAUSE_SHIFT
+        return Undo(self._lasting(before, kv.mod_revision) or kv.key, what)
 
     def _lasting(self, before: KeyValue | None, revision: int) -> KeyValue | None:
         """Return the version replaced by a change, if it is still visible after compaction."""
         if before is None:
             return None
-        compacted = self._head.compact_revision
+        compacted = self.head.compact_revision
         if before.mod_revision < compacted and (revision == compacted or not before.version):
             return None
         return before
@@ -228,7 +314,7 @@ def _slices(scan: FrozenScan[K, T, V]) -> Iterator[list[V]]:
 
 
 def _block_sizes(rows: list[PackedBlock]) -> list[int]:
-    return [len(block.names) + len(block.rest) for block in rows]
+    return [block.body_bytes for block in rows]
 
 
 def _writer_sizes(rows: list[WriterState]) -> list[int]:

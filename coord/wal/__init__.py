@@ -3,5 +3,6 @@
 interfaces, threaded              what a node asks of its storage, and the threads that do it
 wal, log, snapshot_files          the opened data folder, and writing to it
 segment, record, items, snapshot  the file formats
+part_files                        the data that consecutive snapshots share
 recovery, scrub, salvage          opening after a crash, finding damage, reading what is left
 """

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import attrs
 
+from coord.protocol.parts import PartReaders, SnapshotChunk
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,
@@ -46,6 +47,8 @@ class SnapshotSaved:
 
     meta: SnapshotMeta
     size_bytes: int
+    """With all its part files."""
+    parts: PartReaders = attrs.field(factory=dict, eq=False)
 
 
 Completion = Written | ChunkRead | ChunkStored | SnapshotInstalled | SnapshotSaved
@@ -83,7 +86,7 @@ class Storage(Protocol):
         """
         ...
 
-    def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
+    def save_chunk(self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool) -> None:
         """Append to the node's own new snapshot; with `last`, answered by SnapshotSaved."""
         ...
 
@@ -109,6 +112,14 @@ class Storage(Protocol):
         Raises:
             Corruption: the file is damaged; names it and the offset.
         """
+        ...
+
+    def open_parts(self) -> PartReaders:
+        """Return the part files of the newest durable snapshot."""
+        ...
+
+    def token(self) -> int:
+        """Return a random number from 1 to 2**63 - 1, for the ids of new part files."""
         ...
 
     def check(self) -> None:

@@ -6,6 +6,7 @@ and simulators differ only in the timing.
 
 import attrs
 
+from coord.protocol.parts import SnapshotChunk
 from coord.raft.messages import ChunkReceived, ChunkWanted, SnapshotInstalled, SnapshotMeta, Write
 from coord.wal.interfaces import Completion, SnapshotSaved
 from coord.wal.items import SnapshotMark
@@ -26,7 +27,7 @@ class SaveChunk:
     """Append to the node's own new snapshot."""
 
     meta: SnapshotMeta
-    chunk: bytes
+    chunk: SnapshotChunk
     last: bool
 
 
@@ -82,7 +83,9 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | Completion | None:
     if isinstance(job, SaveChunk):
         saved = wal.snapshot_files.save_chunk(job.meta, job.chunk, job.last)
         if isinstance(saved, SnapshotMark):
-            return PutMark(saved, True, SnapshotSaved(saved.meta, saved.size_bytes))
+            files = wal.snapshot_files
+            answer = SnapshotSaved(saved.meta, files.total_bytes(saved), files.parts(saved))
+            return PutMark(saved, True, answer)
         return saved
     if isinstance(job, ChunkReceived):
         stored = wal.snapshot_files.store_chunk(job)

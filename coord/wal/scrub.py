@@ -10,12 +10,14 @@ from contextlib import closing, contextmanager
 
 from coord.errors import Corruption
 from coord.protocol import limits
+from coord.protocol.parts import PartReaders
 from coord.wal import record
 from coord.wal.disk import ReadableDisk, ReadableFile, is_shortage
 from coord.wal.identity import IDENTITY_BYTES, IDENTITY_NAME, Identity, decode_identity
 from coord.wal.items import SnapshotMark
 from coord.wal.log import LogEnd
 from coord.wal.origin import ORIGIN_NAME, decode_origin
+from coord.wal.part_files import part_name, verify_parts
 from coord.wal.segment import HEAD_BYTES, SegmentHead, decode_head, segment_name
 from coord.wal.snapshot import read_chunks, read_digest
 
@@ -34,14 +36,24 @@ class Scrubber:
         self._has_origin = ORIGIN_NAME in folder.list()
         self._pass: Generator[int, None, None] | None = None
         self._checks_to_pass = 0
+        # Part files outlive snapshots, so they have a pass of their own.
+        self._unverified: dict[int, int] = {}  # from which offset on
+        self._checks_to_parts = 0
 
-    def check(self, first_segment: int, end: LogEnd, snapshot: SnapshotMark | None) -> None:
+    def check(
+        self,
+        first_segment: int,
+        end: LogEnd,
+        snapshot: SnapshotMark | None,
+        parts: PartReaders | None = None,
+    ) -> None:
         """Make one check.
 
         Args:
             first_segment: number of the oldest segment that is needed.
             end: a durable end of the log.
             snapshot: the snapshot that the log names.
+            parts: its part files.
 
         Raises:
             Corruption: a file is missing, unreadable, damaged or another one; names it.
@@ -54,6 +66,7 @@ class Scrubber:
                 self._checks_to_pass = PASS_CHECKS
                 self._pass = self._verify(first_segment, end, snapshot)
             self._go_on()
+            self._check_parts(parts or {})
         except OSError as error:
             if not is_shortage(error):  # else the next check tries again
                 raise
@@ -71,6 +84,24 @@ class Scrubber:
             if left_bytes <= 0:
                 return
         self._pass = None
+
+    def _check_parts(self, parts: PartReaders) -> None:
+        self._checks_to_parts -= 1
+        self._unverified = {each: at for each, at in self._unverified.items() if each in parts}
+        if parts and not self._unverified and self._checks_to_parts <= 0:
+            self._unverified, self._checks_to_parts = dict.fromkeys(parts, 0), PASS_CHECKS
+        left_bytes = CHECK_BYTES
+        for file_id, part in parts.items():
+            with self._open(part_name(file_id)) as file:
+                if file.size_bytes != part.size_bytes:
+                    raise Corruption("cut short or replaced")
+                if left_bytes > 0 and file_id in self._unverified:
+                    start = self._unverified.pop(file_id)
+                    stop = min(start + left_bytes, part.size_bytes)
+                    stop = max(verify_parts(file, file_id, start, stop))
+                    left_bytes -= stop - start
+                    if stop < part.size_bytes:
+                        self._unverified[file_id] = stop
 
     def _check_owner(self, log: int) -> None:
         with self._open(IDENTITY_NAME) as file:

@@ -10,6 +10,8 @@ All numbers little-endian:
 
 The version is 1, or 2 if the content has packed keys. The layout is the same; but a member that
 could not load such content then refuses the file, before it replaces its own data by it.
+In version 3, the content refers to part files, and the header has a pair in place of SnapshotMeta:
+that, and the id and size of each file.
 
 The writer syncs every few MiB, so that the log need not wait long for the disk.
 """
@@ -18,6 +20,7 @@ import hashlib
 import struct
 import zlib
 from collections.abc import Iterator
+from typing import Annotated
 
 import attrs
 import msgspec
@@ -30,6 +33,7 @@ from coord.wal.disk import Buffer, File, ReadableFile
 MAGIC = b"coordsnp"
 FORMAT_VERSION = 1
 PACKED_VERSION = 2
+PARTS_VERSION = 3
 CHUNK_BYTES_MAX = 16 * limits.MIB
 SYNC_STEP_BYTES = 4 * limits.MIB
 DIGEST_BYTES = 32
@@ -38,12 +42,17 @@ _HEADER = struct.Struct("<8sIIQ")
 _CHUNK = struct.Struct("<II")
 _TRAILER = struct.Struct("<IIQQ")
 _CHECKSUM_BYTES = 4
-_META_BYTES_MAX = 64 * 1024
+_META_BYTES_MAX = limits.MIB
 TRAILER_BYTES = _TRAILER.size + DIGEST_BYTES
 
 assert limits.SNAPSHOT_CHUNK_BYTES <= CHUNK_BYTES_MAX
 
+_Positive = Annotated[int, msgspec.Meta(gt=0)]
+PartSizes = tuple[tuple[_Positive, _Positive], ...]
+"""The id and the size of each part file of a snapshot."""
+
 _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
+_parts_decoder = msgspec.msgpack.Decoder(tuple[SnapshotMeta, PartSizes])
 
 
 def version_for(first_chunk: bytes) -> int:
@@ -52,9 +61,11 @@ def version_for(first_chunk: bytes) -> int:
     return PACKED_VERSION if is_packed else FORMAT_VERSION
 
 
-def encode_header(cluster: int, meta: SnapshotMeta, version: int = FORMAT_VERSION) -> bytes:
+def encode_header(
+    cluster: int, meta: SnapshotMeta, version: int = FORMAT_VERSION, parts: PartSizes = ()
+) -> bytes:
     """Return the header of a snapshot file."""
-    encoded = msgspec.msgpack.encode(meta)
+    encoded = msgspec.msgpack.encode((meta, parts) if version == PARTS_VERSION else meta)
     assert len(encoded) <= _META_BYTES_MAX
     packed = _HEADER.pack(MAGIC, version, len(encoded), cluster) + encoded
     return packed + zlib.crc32(packed).to_bytes(_CHECKSUM_BYTES, "little")
@@ -64,7 +75,12 @@ class SnapshotWriter:
     """Writes one snapshot file, front to back."""
 
     def __init__(
-        self, file: File, cluster: int, meta: SnapshotMeta, version: int = FORMAT_VERSION
+        self,
+        file: File,
+        cluster: int,
+        meta: SnapshotMeta,
+        version: int = FORMAT_VERSION,
+        parts: PartSizes = (),
     ) -> None:
         """Start a snapshot in an empty file, which the caller closes."""
         self._file = file
@@ -72,7 +88,7 @@ class SnapshotWriter:
         self._unsynced_bytes = 0
         self._chunks = 0
         self._hash = hashlib.sha256()
-        self._write([encode_header(cluster, meta, version)])
+        self._write([encode_header(cluster, meta, version, parts)])
 
     def add(self, chunk: Buffer) -> None:
         """Append a chunk; empty ones are ignored.
@@ -115,6 +131,7 @@ class SnapshotHead:
     size_bytes: int
     """Of the header: where the chunks start."""
     version: int = FORMAT_VERSION
+    parts: PartSizes = ()
 
 
 def read_head(file: ReadableFile) -> SnapshotHead:
@@ -129,8 +146,8 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     magic, version, meta_bytes, cluster = _HEADER.unpack(fixed)
     if magic != MAGIC:
         raise Corruption("this is no snapshot file")
-    if version not in (FORMAT_VERSION, PACKED_VERSION):
-        raise Corruption(f"snapshot format {version}; this build reads {PACKED_VERSION}")
+    if version not in (FORMAT_VERSION, PACKED_VERSION, PARTS_VERSION):
+        raise Corruption(f"snapshot format {version}; this build reads {PARTS_VERSION}")
     if meta_bytes > _META_BYTES_MAX:
         raise Corruption("snapshot header is damaged")
     rest = file.read(_HEADER.size, meta_bytes + _CHECKSUM_BYTES)
@@ -140,10 +157,13 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     if zlib.crc32(encoded, zlib.crc32(fixed)) != int.from_bytes(rest[meta_bytes:], "little"):
         raise Corruption("snapshot header is damaged")
     try:
-        meta = _meta_decoder.decode(encoded)
+        if version == PARTS_VERSION:
+            meta, parts = _parts_decoder.decode(encoded)
+        else:
+            meta, parts = _meta_decoder.decode(encoded), ()
     except (msgspec.MsgspecError, UnicodeDecodeError, OverflowError, RecursionError) as error:
         raise Corruption(f"snapshot header is malformed: {error}") from error
-    return SnapshotHead(cluster, meta, _HEADER.size + meta_bytes + _CHECKSUM_BYTES, version)
+    return SnapshotHead(cluster, meta, _HEADER.size + meta_bytes + _CHECKSUM_BYTES, version, parts)
 
 
 def read_digest(file: ReadableFile) -> bytes:

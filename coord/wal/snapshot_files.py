@@ -3,14 +3,19 @@
 Not thread safe. A new file gets its final name only when it is complete and durable, and is used
 only once it is recorded in the log. The caller writes the mark to the log, then calls adopt(),
 which removes the previous file. A file that a peer is still reading stays open.
+
+The part files of a snapshot become durable with it, and are removed when no snapshot uses them.
+A peer gets one stream: the snapshot file, and then its part files in the order of its header.
 """
 
 from collections.abc import Iterator
+from contextlib import closing, suppress
 
 import attrs
 
 from coord.errors import Corruption
 from coord.protocol import limits
+from coord.protocol.parts import NewParts, SnapshotChunk, UsedFiles
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,
@@ -23,8 +28,11 @@ from coord.wal.disk import Disk, File, ReadableDisk, ReadableFile, is_full
 from coord.wal.identity import Identity
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
+from coord.wal.part_files import NewPartFiles, OpenPartFile, is_part_name, open_parts, part_name
 from coord.wal.snapshot import (
+    PARTS_VERSION,
     SYNC_STEP_BYTES,
+    PartSizes,
     SnapshotWriter,
     read_chunks,
     read_digest,
@@ -34,6 +42,7 @@ from coord.wal.snapshot import (
 
 SNAPSHOT_SUFFIX = ".snap"
 _PREFIX = "snapshot-"
+_GRACE_CHECKS = 3  # for a leader to learn of a new snapshot, and no longer ask for the previous one
 _PIN_CHECKS = 60  # about a minute, which is longer than a leader waits for a silent follower
 
 
@@ -47,7 +56,11 @@ class _Saving:
     meta: SnapshotMeta
     name: str
     file: File
-    writer: SnapshotWriter
+    new_parts: NewPartFiles
+    parts: dict[int, OpenPartFile] = attrs.Factory(dict)
+    """All that it uses."""
+    writer: SnapshotWriter | None = None
+    """None while its parts arrive."""
 
 
 @attrs.define
@@ -55,8 +68,34 @@ class _Receiving:
     meta: SnapshotMeta
     name: str
     file: File
+    new_parts: NewPartFiles
     size_bytes: int = 0
     synced_bytes: int = 0
+    parts: PartSizes | None = None
+    """None until the header has arrived."""
+
+    def append(self, chunk: bytes, total_bytes: int) -> None:
+        """Write the next bytes of the stream, each to its file."""
+        offset = self.size_bytes
+        self.size_bytes += len(chunk)
+        if own := chunk[: max(self._own_bytes(total_bytes) - offset, 0)]:
+            self.file.write(offset, [own])
+            if self.size_bytes - self.synced_bytes >= SYNC_STEP_BYTES:
+                self.file.sync()
+                self.synced_bytes = self.size_bytes
+        if self.parts is None:
+            with suppress(Corruption):  # incomplete, or the check at the end refuses it
+                self.parts = read_head(self.file).parts
+            if self.size_bytes > self._own_bytes(total_bytes):
+                self.file.truncate(self._own_bytes(total_bytes))
+        start = self._own_bytes(total_bytes) - offset
+        for file_id, size_bytes in self.parts or ():
+            if piece := chunk[max(start, 0) : max(start + size_bytes, 0)]:
+                self.new_parts.add_raw(file_id, [piece])
+            start += size_bytes
+
+    def _own_bytes(self, total_bytes: int) -> int:
+        return max(total_bytes - sum([size_bytes for _, size_bytes in self.parts or ()]), 0)
 
 
 class SnapshotFiles:
@@ -74,19 +113,31 @@ class SnapshotFiles:
         self._newest_index = current.meta.index if current is not None else 0
         self._readable: list[tuple[SnapshotMark, File]] = []
         self._pins: dict[int, tuple[str, int]] = {}  # by peer: the file it reads, and checks left
+        self._grace_checks = 0
+        # By snapshot file, oldest first: the readable ones, and those whose mark is on its way.
+        self._parts: dict[str, dict[int, OpenPartFile]] = {}
         self._saving: _Saving | None = None
         self._spoilt_save: SnapshotMeta | None = None
         self._receiving: _Receiving | None = None
         if current is not None:
             self._readable.append((current, self._open_checked(current)))
+            self._parts[current.name] = parts_of(disk, current)
 
     @property
     def current(self) -> SnapshotMark | None:
         """The snapshot recorded in the log."""
         return self._current
 
+    def parts(self, mark: SnapshotMark | None) -> dict[int, OpenPartFile]:
+        """Return the part files of the newest mark, or of the one before; for any thread."""
+        return self._parts.get(mark.name, {}) if mark is not None else {}
+
+    def total_bytes(self, mark: SnapshotMark) -> int:
+        """Return the size of a snapshot with its part files."""
+        return mark.size_bytes + sum([file.size_bytes for file in self.parts(mark).values()])
+
     def save_chunk(
-        self, meta: SnapshotMeta, chunk: bytes, last: bool
+        self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool
     ) -> SnapshotMark | SnapshotSaved | None:
         """Append to the snapshot being saved; start one if there is none.
 
@@ -105,26 +156,42 @@ class SnapshotFiles:
         except OSError as error:
             if not is_full(error):
                 raise
+        return self._spoil_save(meta, last)
+
+    def _spoil_save(self, meta: SnapshotMeta, last: bool) -> SnapshotSaved | None:
+        """Discard the snapshot being saved, and ignore its remaining chunks."""
         self.abandon_save()
         self._spoilt_save = meta
         return self._end_spoilt_save(meta) if last else None
 
     def _save_chunk(
-        self, meta: SnapshotMeta, chunk: bytes, last: bool
+        self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool
     ) -> SnapshotMark | SnapshotSaved | None:
         if self._saving is not None and self._saving.meta != meta:
             self.abandon_save()
         saving = self._saving
         if saving is None:
-            saving = self._saving = self._begin_save(meta, version_for(chunk))
+            saving = self._saving = _Saving(meta, *self._begin(meta))
+        cluster = self._identity.cluster
+        if isinstance(chunk, NewParts):
+            saving.new_parts.add(chunk.file, chunk.parts)
+            return None
+        # A received snapshot may have replaced the one whose parts this one wants to use.
+        usable = {**next(reversed(self._parts.values()), {}), **saving.new_parts.files}
+        used = chunk.files if isinstance(chunk, UsedFiles) else saving.parts
+        if meta.index < self._newest_index or not all(each in usable for each in used):
+            return self._spoil_save(meta, last)
+        if isinstance(chunk, UsedFiles):
+            saving.parts = {each: usable[each] for each in used}
+            sizes = _sizes(saving.parts)
+            saving.writer = SnapshotWriter(saving.file, cluster, meta, PARTS_VERSION, sizes)
+            return None
+        if saving.writer is None:
+            saving.writer = SnapshotWriter(saving.file, cluster, meta, version_for(chunk))
         saving.writer.add(chunk)
         if not last:
             return None
-        if meta.index < self._newest_index:
-            self.abandon_save()
-            return SnapshotSaved(meta, 0)
-        size_bytes, digest = saving.writer.finish()
-        mark = self._complete(saving.file, meta, size_bytes, digest, saving.name)
+        mark = self._complete(saving, *saving.writer.finish(), saving.parts)
         self._saving = None
         return mark
 
@@ -136,8 +203,7 @@ class SnapshotFiles:
         """Discard the snapshot being saved, if any."""
         self._spoilt_save = None
         if self._saving is not None:
-            self._saving.file.close()
-            self._disk.remove(f"{self._saving.name}.tmp")
+            self._discard(self._saving)
             self._saving = None
 
     def store_chunk(
@@ -167,7 +233,7 @@ class SnapshotFiles:
         meta = received.meta
         if received.offset == 0:
             self._abandon_receive()
-            self._receiving = self._begin_receive(meta)
+            self._receiving = _Receiving(meta, *self._begin(meta))
         receiving = self._receiving
         if receiving is None or receiving.meta != meta:
             return ChunkStored(meta, 0)
@@ -176,39 +242,61 @@ class SnapshotFiles:
         if received.offset + len(received.chunk) > received.total_bytes:
             self._abandon_receive()
             return SnapshotInstalled(meta, accepted=False)
-        self._append_received(receiving, received.chunk)
+        receiving.append(received.chunk, received.total_bytes)
         if not received.last:
             return ChunkStored(meta, receiving.size_bytes)
         return self._finish_receive(receiving, received.total_bytes)
 
     def read_chunk(self, wanted: ChunkWanted) -> ChunkRead:
-        """Read raw bytes of a snapshot file for a peer; total_bytes 0: it no longer exists."""
+        """Read raw bytes of a snapshot for a peer; total_bytes 0: it no longer exists.
+
+        Raises:
+            Corruption: one of its parts is damaged.
+        """
         for mark, file in self._readable:
-            if mark.meta == wanted.meta and 0 <= wanted.offset <= mark.size_bytes:
+            if mark.meta == wanted.meta and 0 <= wanted.offset <= self.total_bytes(mark):
                 self._pins[wanted.to] = (mark.name, _PIN_CHECKS)
                 size_bytes = min(wanted.size_bytes_max, limits.SNAPSHOT_CHUNK_BYTES)
                 chunk = file.read(wanted.offset, size_bytes)
-                return ChunkRead(wanted.to, mark.meta, mark.size_bytes, wanted.offset, chunk)
+                start = mark.size_bytes
+                for part in self.parts(mark).values():
+                    offset = wanted.offset + len(chunk) - start
+                    if 0 <= offset < part.size_bytes and len(chunk) < size_bytes:
+                        chunk += part.read_raw(offset, size_bytes - len(chunk))
+                    start += part.size_bytes
+                return ChunkRead(wanted.to, mark.meta, self.total_bytes(mark), wanted.offset, chunk)
         return ChunkRead(wanted.to, wanted.meta, 0, wanted.offset, b"")
 
     def adopt(self, mark: SnapshotMark) -> None:
         """`mark` is now durable in the log: remove the previous file."""
         old, self._current = self._current, mark
         self._readable.append((mark, self._disk.open(mark.name)))
+        self._grace_checks = _GRACE_CHECKS
         self._close_unused()
         if old is not None:
             self._disk.remove(old.name)
+        self.remove_unused_parts()
+
+    def remove_unused_parts(self) -> None:
+        """Remove the part files that neither the current snapshot nor a later one uses."""
+        older = [mark.name for mark, _ in self._readable[:-1]]
+        needed = [parts for name, parts in self._parts.items() if name not in older]
+        used = {part_name(each) for parts in needed for each in parts}
+        for name in self._disk.list():
+            if is_part_name(name) and name not in used:
+                self._disk.remove(name)
 
     def expire_pins(self) -> None:
         """Free the space of files that no peer has read for a while; called once a second."""
         self._pins = {peer: (name, left - 1) for peer, (name, left) in self._pins.items() if left}
+        self._grace_checks = max(self._grace_checks - 1, 0)
         self._close_unused()
 
     def _close_unused(self) -> None:
-        # The leader may still ask for the previous file, until it learns of the current one.
-        for mark, file in self._readable[:-2]:
+        for mark, file in self._readable[: -2 if self._grace_checks else -1]:
             if not self._is_pinned(mark):
                 self._readable.remove((mark, file))
+                self._parts.pop(mark.name, None)
                 file.close()
 
     def _is_pinned(self, mark: SnapshotMark) -> bool:
@@ -221,74 +309,68 @@ class SnapshotFiles:
         for _, file in self._readable:
             file.close()
         self._readable.clear()
+        self._parts.clear()
 
-    def _begin_save(self, meta: SnapshotMeta, version: int) -> _Saving:
-        name = self._new_name(meta)
-        file = self._disk.create(f"{name}.tmp")
-        try:
-            writer = SnapshotWriter(file, self._identity.cluster, meta, version)
-        except OSError:
-            file.close()
-            self._disk.remove(f"{name}.tmp")
-            raise
-        return _Saving(meta, name, file, writer)
+    def _begin(self, meta: SnapshotMeta) -> tuple[str, File, NewPartFiles]:
+        name = f"{_PREFIX}{meta.index:016x}-{self._disk.token():016x}{SNAPSHOT_SUFFIX}"
+        return name, self._disk.create(f"{name}.tmp"), NewPartFiles(self._disk)
 
-    def _begin_receive(self, meta: SnapshotMeta) -> _Receiving:
-        name = self._new_name(meta)
-        return _Receiving(meta, name, self._disk.create(f"{name}.tmp"))
-
-    def _new_name(self, meta: SnapshotMeta) -> str:
-        return f"{_PREFIX}{meta.index:016x}-{self._disk.token():016x}{SNAPSHOT_SUFFIX}"
+    def _discard(self, new: _Saving | _Receiving) -> None:
+        new.file.close()
+        self._disk.remove(f"{new.name}.tmp")
+        new.new_parts.abandon()
 
     def _abandon_receive(self) -> None:
         if self._receiving is not None:
-            self._receiving.file.close()
-            self._disk.remove(f"{self._receiving.name}.tmp")
+            self._discard(self._receiving)
             self._receiving = None
-
-    @staticmethod
-    def _append_received(receiving: _Receiving, chunk: bytes) -> None:
-        receiving.file.write(receiving.size_bytes, [chunk])
-        receiving.size_bytes += len(chunk)
-        if receiving.size_bytes - receiving.synced_bytes >= SYNC_STEP_BYTES:
-            receiving.file.sync()
-            receiving.synced_bytes = receiving.size_bytes
 
     def _finish_receive(
         self, receiving: _Receiving, total_bytes: int
     ) -> SnapshotInstalled | SnapshotMark:
         meta = receiving.meta
         wanted = meta.index >= self._newest_index and receiving.size_bytes == total_bytes
-        if not wanted or not self._is_whole(receiving.file, meta):
+        if not wanted or not self._is_whole(receiving):
             self._abandon_receive()
             return SnapshotInstalled(meta, accepted=False)
         receiving.file.sync()
         digest = read_digest(receiving.file)
-        mark = self._complete(receiving.file, meta, total_bytes, digest, receiving.name)
+        mark = self._complete(
+            receiving, receiving.file.size_bytes, digest, receiving.new_parts.files
+        )
         self._receiving = None
         return mark
 
-    def _is_whole(self, file: File, meta: SnapshotMeta) -> bool:
-        """Check every byte of a received file, before anything is replaced by it."""
+    def _is_whole(self, receiving: _Receiving) -> bool:
+        """Check every byte of a received snapshot, before anything is replaced by it."""
+        parts = receiving.new_parts.files
         try:
-            head = read_head(file)
-            if (head.cluster, head.meta) != (self._identity.cluster, meta):
+            head = read_head(receiving.file)
+            wanted = (self._identity.cluster, receiving.meta, _sizes(parts))
+            if (head.cluster, head.meta, head.parts) != wanted:
                 return False
-            for _ in read_chunks(file):
+            for _ in read_chunks(receiving.file):
                 pass
+            for part in parts.values():
+                part.verify(0, part.size_bytes)
         except Corruption:
             return False
         return True
 
     def _complete(
-        self, file: File, meta: SnapshotMeta, size_bytes: int, digest: bytes, name: str
+        self,
+        new: _Saving | _Receiving,
+        size_bytes: int,
+        digest: bytes,
+        parts: dict[int, OpenPartFile],
     ) -> SnapshotMark:
-        """Give a finished, durable file its final name."""
-        self._disk.rename(f"{name}.tmp", name)
+        """Give a finished, durable file and its new part files their final names."""
+        new.new_parts.finish()
+        self._disk.rename(f"{new.name}.tmp", new.name)
         self._disk.sync_directory()
-        file.close()
-        self._newest_index = meta.index
-        return SnapshotMark(meta, size_bytes, digest, name)
+        new.file.close()
+        self._newest_index, self._parts[new.name] = new.meta.index, parts
+        return SnapshotMark(new.meta, size_bytes, digest, new.name)
 
     def _open_checked(self, mark: SnapshotMark) -> File:
         if mark.name not in self._disk.list():
@@ -304,6 +386,24 @@ class SnapshotFiles:
             file.close()
             raise Corruption(f"{mark.name}: not the snapshot the log names")
         return file
+
+
+def _sizes(parts: dict[int, OpenPartFile]) -> PartSizes:
+    return tuple([(file_id, file.size_bytes) for file_id, file in parts.items()])
+
+
+def parts_of(disk: ReadableDisk, mark: SnapshotMark) -> dict[int, OpenPartFile]:
+    """Open the part files of a snapshot, for a loader.
+
+    Raises:
+        Corruption: its header is damaged, or one of them is missing or has another size.
+    """
+    with closing(disk.open(mark.name)) as file:
+        try:
+            sizes = read_head(file).parts
+        except Corruption as error:
+            raise Corruption(f"{mark.name} at 0: {error}") from error
+    return open_parts(disk, sizes)
 
 
 def open_chunks(disk: ReadableDisk, mark: SnapshotMark) -> Iterator[bytes]:

@@ -21,6 +21,7 @@ from coord.errors import CoordError
 from coord.monitoring.histogram import Histogram, doubling
 from coord.process.echo import write_nonblocking
 from coord.protocol import limits
+from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import ChunkReceived, ChunkWanted, SnapshotMeta, Write, Written
 from coord.wal.disk import Disk, RealDisk
 from coord.wal.identity import Identity
@@ -202,10 +203,10 @@ class ThreadedStorage:
         if not self._failed.is_set():
             self._answers.extend(answers)
 
-    def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
+    def save_chunk(self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool) -> None:
         """Append to the node's own new snapshot; with `last`, answered by SnapshotSaved."""
         self._hand_over()  # a mark must not overtake the writes before it
-        self._saved_in_bytes += len(chunk)
+        self._saved_in_bytes += chunk_bytes(chunk)
         assert self.saving_backlog_bytes <= QUEUED_BYTES_MAX
         self._file_jobs.put(SaveChunk(meta, chunk, last))
 
@@ -241,6 +242,14 @@ class ThreadedStorage:
                 if self._wal.log.mark is mark:
                     raise
         return iter(())
+
+    def open_parts(self) -> PartReaders:
+        """Return the part files of the newest durable snapshot."""
+        return self._wal.snapshot_files.parts(self._wal.log.mark)
+
+    def token(self) -> int:
+        """Return a random number from 1 to 2**63 - 1, for the ids of new part files."""
+        return self._wal.disk.token()
 
     def check(self) -> None:
         """Queue a check of the files, unless the last one still waits; damage is fatal."""
@@ -330,7 +339,7 @@ class ThreadedStorage:
         while not isinstance(job := self._file_jobs.get(), _Stop):
             result = do_file_job(self._wal, job)
             if isinstance(job, SaveChunk):
-                self._saved_out_bytes += len(job.chunk)
+                self._saved_out_bytes += chunk_bytes(job.chunk)
             elif isinstance(job, CheckFolder):
                 self._is_checking = False
             if isinstance(result, PutMark):

@@ -25,6 +25,7 @@ from coord.wal.image import LogImage
 from coord.wal.interfaces import Recovered
 from coord.wal.items import SnapshotMark
 from coord.wal.log import RESERVE_NAME, Log, LogSettings, LogState, start_segment
+from coord.wal.part_files import is_part_name
 from coord.wal.reader import read_first_head
 from coord.wal.record import Link
 from coord.wal.recovery import RecoveredLog, recover_log
@@ -95,7 +96,10 @@ class Wal:
             OSError: the disk failed.
         """
         self.log.watermark.sync()
-        self._scrubber.check(self.log.first_segment, self.log.end, self.snapshot_files.current)
+        mark = self.snapshot_files.current
+        self._scrubber.check(
+            self.log.first_segment, self.log.end, mark, self.snapshot_files.parts(mark)
+        )
 
     def free_bytes(self) -> int:
         """Free space for this process; 0 while the log's reserve is missing."""
@@ -117,7 +121,8 @@ class Wal:
 def is_log_file(name: str) -> bool:
     """Whether an opened folder keeps its data in a file of this name."""
     is_segment = segment_number(name) is not None
-    return is_segment or is_snapshot_name(name) or name in (IDENTITY_NAME, WATERMARK_NAME)
+    is_snapshot = is_snapshot_name(name) or is_part_name(name)
+    return is_segment or is_snapshot or name in (IDENTITY_NAME, WATERMARK_NAME)
 
 
 def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
@@ -134,6 +139,7 @@ def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
     image = found.image
     snapshot_files = SnapshotFiles(disk, identity, image.mark)
     _remove_strays(disk, image, numbers)
+    snapshot_files.remove_unused_parts()
     is_reserved = _ensure_reserve(disk, settings)
     state = LogState(found.link, image.hard_state, image.mark, image.last_index)
     sizes = ((entry.index, len(entry.payload)) for entry in image.entries)
@@ -174,7 +180,10 @@ def _settle_identity(
         if not numbers:
             raise Corruption(f"{segment_name(1)}: the log is missing, {IDENTITY_NAME} is there")
         return stored[1]
-    was_used = any(is_snapshot_name(name) or name == WATERMARK_NAME for name in disk.list())
+    was_used = any(
+        is_snapshot_name(name) or is_part_name(name) or name == WATERMARK_NAME
+        for name in disk.list()
+    )
     if was_used or numbers not in ([], [1]):
         raise Corruption(f"{IDENTITY_NAME}: missing beside a log or snapshot")
     if numbers:

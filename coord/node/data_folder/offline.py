@@ -27,7 +27,7 @@ from coord.wal.origin import Origin, read_origin
 from coord.wal.reader import read_log
 from coord.wal.salvage import salvage
 from coord.wal.segment import segment_name, segment_numbers
-from coord.wal.snapshot_files import open_chunks
+from coord.wal.snapshot_files import open_chunks, parts_of
 
 
 @attrs.frozen
@@ -100,7 +100,9 @@ def salvage_offline(folder: Path) -> OfflineMember:
 def _described(
     disk: ReadOnlyDisk, cluster: int, origin: Origin | None, image: LogImage, written_s: float
 ) -> OfflineMember:
-    store = load_store(open_chunks(disk, image.mark)) if image.mark is not None else Store()
+    store = Store()
+    if image.mark is not None:
+        store = load_store(open_chunks(disk, image.mark), parts=parts_of(disk, image.mark))
     meta = image.mark.meta if image.mark is not None else SnapshotMeta(0, 0, Membership(()))
     members = meta.membership
     for entry in image.entries:

@@ -4,6 +4,7 @@ import shlex
 
 from coord.config import NodeConfig
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Unavailable
+from coord.protocol.parts import DamagedPart
 from coord.wal.disk import is_full, is_shortage
 
 _DEFAULT_TOKEN = "coord"
@@ -23,7 +24,7 @@ def explained(
     Returns:
         Unavailable if another start may succeed without a repair, else Corruption or Misuse.
     """
-    if isinstance(error, Corruption):
+    if isinstance(error, Corruption | DamagedPart):
         return Corruption(_damage_text(config, error, is_alone, rescue))
     name = config.name
     failed = f"{name} cannot write to its data folder {config.data_dir.absolute()}: {error}"
@@ -39,7 +40,7 @@ def explained(
     )
 
 
-def _damage_text(config: NodeConfig, damage: Corruption, is_alone: bool, rescue: str) -> str:
+def _damage_text(config: NodeConfig, damage: Exception, is_alone: bool, rescue: str) -> str:
     name, folder = config.name, str(config.data_dir.absolute())
     found = f"the data folder {folder} of {name} is damaged: {damage}. {rescue}".rstrip()
     if not is_alone:

@@ -27,8 +27,11 @@ class Rescue:
         self._folder = folder.absolute()
         self._parent = self._folder.parent.stat()
 
-    def save(self, origin: Origin, meta: SnapshotMeta, store: Store) -> str:
-        """Write the snapshot, after the member has closed its folder; return what came of it."""
+    def save(self, origin: Origin, meta: SnapshotMeta, store: Store | None) -> str:
+        """Write the snapshot, after the member has closed its folder; return what came of it.
+
+        Without a `store`, the file is empty, and only prevents a start.
+        """
         name = rescue_name(origin)
         try:
             if self._folder.parent.stat().st_ino != self._parent.st_ino:
@@ -39,7 +42,7 @@ class Rescue:
                 _write(disk, name, origin.cluster, meta, store)
         except (OSError, Unavailable) as error:
             return f"The data in memory could not be saved: {error}."
-        return f"The data in memory was saved there as {name}."
+        return "" if store is None else f"The data in memory was saved there as {name}."
 
 
 def check_not_rescued(disk: ReadableDisk, origin: Origin | None) -> None:
@@ -59,10 +62,12 @@ def rescue_name(origin: Origin) -> str:
     return f"{_PREFIX}{origin.node:016x}{SNAPSHOT_SUFFIX}"
 
 
-def _write(disk: Disk, name: str, cluster: int, meta: SnapshotMeta, store: Store) -> None:
+def _write(disk: Disk, name: str, cluster: int, meta: SnapshotMeta, store: Store | None) -> None:
     # Under its final name: even an unfinished file must prevent a start.
     with closing(disk.create(name)) as file:
         disk.sync_directory()
+        if store is None:
+            return
         writer = SnapshotWriter(file, cluster, meta)
         for chunk in store.snapshot():
             writer.add(chunk)

@@ -10,7 +10,7 @@ from coord.node.membership.host_stats import HostStats
 from coord.node.membership.loop_latency import LoopLatency
 from coord.node.membership.members import Members
 from coord.node.membership.memory_policy import MemoryPolicy
-from coord.node.peers import PACKED_LEVEL, Degradation, Introduce, peer_frames
+from coord.node.peers import PACKED_LEVEL, PARTS_LEVEL, Degradation, Introduce, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
@@ -86,6 +86,7 @@ class Group:
             self._introduce()
         self.members.tick(now_ms)
         self._replica.saving.all_read_packed = self.directory.all_support(PACKED_LEVEL)
+        self._replica.saving.all_read_parts = self.directory.all_support(PARTS_LEVEL)
 
     def alarm_due(self, now_ms: float) -> SetAlarm | None:
         """Return the next change of a space alarm; the leader decides, unless it is too old."""

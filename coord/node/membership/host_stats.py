@@ -85,7 +85,7 @@ class HostStats:
         footprint, sizes = store.footprint, self._key_sizes
         self._store = (footprint.memory_bytes, store.key_count - store.packed_count)
         if not sizes or now_ms - sizes[-1][0] >= _SAMPLE_MS:
-            sizes.append((now_ms, self._store[0] - footprint.past_bytes))
+            sizes.append((now_ms, self._store[0] - footprint.past_memory_bytes))
 
     def record_degradation(self, troubles: Degradation, now_ms: float) -> None:
         """Record a change of the troubles."""

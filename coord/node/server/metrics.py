@@ -24,6 +24,7 @@ from coord.process.clock import SystemClock
 from coord.process.usage import own_memory
 from coord.transport.zmtp import NodeTransport
 from coord.version import VERSION
+from coord.wal.part_files import is_part_name
 from coord.wal.segment import segment_number
 from coord.wal.snapshot_files import is_snapshot_name
 from coord.wal.threaded import ThreadedStorage
@@ -78,7 +79,8 @@ def _log_bytes(it: Watched) -> int:
 
 
 def _data_bytes(it: Watched) -> int:
-    return _log_bytes(it) + sum(file.st_size for file in _files(it.data_dir, is_snapshot_name))
+    files = _files(it.data_dir, is_snapshot_name) + _files(it.data_dir, is_part_name)
+    return _log_bytes(it) + sum(file.st_size for file in files)
 
 
 def _newest_snapshot(it: Watched) -> os.stat_result | None:

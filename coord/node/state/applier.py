@@ -14,6 +14,7 @@ from coord.node.log.consensus import Consensus
 from coord.protocol.codec import decode_batch
 from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.ids import LogIndex, Revision
+from coord.protocol.parts import PartReaders
 from coord.protocol.requests import Reply
 from coord.raft.membership import decode_membership
 from coord.raft.messages import Entry, EntryKind, SnapshotMeta
@@ -179,10 +180,14 @@ class Applier:
                 return
 
     def start_loading(
-        self, meta: SnapshotMeta, chunks: Iterator[bytes], packing: PackingSettings | None = None
+        self,
+        meta: SnapshotMeta,
+        chunks: Iterator[bytes],
+        packing: PackingSettings | None = None,
+        parts: PartReaders | None = None,
     ) -> None:
         """Start to replace the store by the installed snapshot."""
-        self._loading = (meta, SnapshotLoader(packing), chunks)
+        self._loading = (meta, SnapshotLoader(packing, parts), chunks)
 
     def vacate(self) -> None:
         """Free the store, because a snapshot replaces it."""

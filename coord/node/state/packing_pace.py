@@ -9,6 +9,7 @@ from coord.store.packer import PackingSettings
 
 _SAMPLES = 30  # of the revision, during the time that a key must be idle
 _EXCESS_PARTS = 8  # one more step for each such part of the limit beyond it
+_EARLY_SHARE = 8  # of the limit, from which keys that were written once under a lease go to disk
 _STEPS_MAX = 4  # per tick, of two milliseconds each
 
 
@@ -22,6 +23,7 @@ class PackingPace:
         self._eager = attrs.evolve(
             packing, unpacked_keys=min(packing.unpacked_keys, 1), lease_lead_ms=0
         )
+        self._early = attrs.evolve(packing, unpacked_keys=-(-packing.unpacked_keys // _EARLY_SHARE))
         self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
         self.has_begun = False
         """Whether the store has ever been large enough; most are not."""
@@ -30,6 +32,9 @@ class PackingPace:
     def tick(self, store: Store, now_ms: float, is_tight: bool = False) -> None:
         """Allow the steps of one tick. While memory is tight, all that can be packed is."""
         self._packing = self._eager if is_tight else self._usual
+        is_crowded = self._packing.is_crowded(store.key_count - store.packed_count)
+        if store.ledger.used_bytes and not (is_tight or is_crowded):
+            self._packing = self._early
         packing, revisions = self._packing, self._revisions
         if not revisions or now_ms - revisions[-1][0] >= packing.idle_ms / _SAMPLES:
             revisions.append((now_ms, store.revision))
@@ -45,6 +50,8 @@ class PackingPace:
         """Do one of the steps; `time_ms` is the cluster time."""
         packed = store.packed_count
         idle = store.revision if self._packing is self._eager else self._idle_revision
+        if self._packing is self._early:
+            idle = 0
         has_more = store.pack(self._packing, idle + 1, time_ms)
         self.steps = self.steps - 1 if has_more and store.packed_count != packed else 0
 

@@ -125,7 +125,7 @@ class Replica:
         # Versions that share a value here would each have their own after loading.
         awaits_compaction = (
             held_bytes > plan.exhausted_bytes + plan.history_bytes
-            and footprint.past_bytes > plan.full_bytes
+            and footprint.past_memory_bytes > plan.full_bytes
         )
         # A snapshot would keep all that the replay of the log adds in memory, and be old at once.
         is_replaying = self._consensus.committed and applying.index < self._replayed_index
@@ -181,4 +181,5 @@ class Replica:
         plan = self._settings.memory
         if self.applying.store.footprint.held_bytes > _SECOND_STORE_SHARE * plan.full_bytes:
             self.applying.vacate()
-        self.applying.start_loading(meta, self._storage.open_snapshot(), self._settings.packing)
+        chunks, parts = self._storage.open_snapshot(), self._storage.open_parts()
+        self.applying.start_loading(meta, chunks, self._settings.packing, parts)

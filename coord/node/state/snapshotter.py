@@ -6,19 +6,22 @@ the storage's backlog. A snapshot that only shortens the next start is in no hur
 is busy, it takes a few slices per tick. One that keeps compacted history in memory takes a few in
 each iteration.
 
-Packed keys are copied as they are once all members can read that. If one turns out to be older, the
-snapshot is replaced by a plain one; until then, that member refuses the file.
+A snapshot has the newest format that all members can read. If one turns out to be older, the
+snapshot is replaced by one that it can read; until then, that member refuses the file.
 """
 
 import math
 from collections.abc import Iterator
+from enum import IntEnum
 
 from coord.node.settings import NodeSettings
 from coord.node.state.replay_time import BUSY_OPERATIONS_MS, ReplayTime
 from coord.protocol.ids import LogIndex
+from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
-from coord.store.blocks import PACKED_MAGIC
+from coord.store.blocks import PACKED_MAGIC, PARTS_MAGIC
 from coord.store.machine import Store
+from coord.store.parts.incremental import IncrementalSnapshot
 from coord.wal.interfaces import SnapshotSaved, Storage
 
 _BACKLOG_BYTES_MAX = 8 * 1024 * 1024  # slices passed to the storage and not yet written
@@ -29,6 +32,17 @@ _ENTRY_AGAIN_MS = 1_000.0
 _HURRIED_SLICES = 4  # per iteration
 _HURRIED_BYTES = 512 * 1024  # or fewer large ones, behind which requests would wait
 _PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
+_COPY_BYTES_MAX = 128 * 1024 * 1024  # by one snapshot, to empty part files
+_UNSAVED_BYTES_MAX = 32 * 1024 * 1024  # of packed keys in memory
+_FREED_SHARE = 4  # a snapshot is due if it would free one such part of the space
+
+
+class _Format(IntEnum):
+    """See coord.store.blocks."""
+
+    PLAIN = 1
+    PACKED = 2
+    INCREMENTAL = 3
 
 
 class Snapshotter:
@@ -41,18 +55,24 @@ class Snapshotter:
         """Whether to take snapshots early, because the log they replace takes more space."""
         self.all_read_packed: bool | None = None
         """Whether all members can load packed keys; None: not known."""
+        self.all_read_parts: bool | None = None
+        """The same for incremental snapshots."""
         self.replay = ReplayTime(settings.snapshot_replay_ms)
         self._settings = settings
         self._storage = storage
         self._newest = newest
-        self._is_packed = newest is not None and _is_packed(storage)  # the newest
-        self._begun_packed = False
+        self._format = _Format.PLAIN if newest is None else _format_of(storage)  # of the newest
+        self._begun_format = _Format.PLAIN
+        self._increment: tuple[Store, IncrementalSnapshot] | None = None
+        self._disk_bytes = 0  # the store's greatest estimate since the last snapshot began
+        self._waste_bytes: int | None = None  # in the newest one's part files; None: not counted
+        self._needs_entry = False
         self._entry_at_ms = 0.0
         self._size_bytes = 0  # 0: unknown, as after a restart
         self._wanted_index = 0
         self._meta: SnapshotMeta | None = None
-        self._slices: Iterator[bytes] | None = None
-        self._held: bytes | None = None
+        self._slices: Iterator[SnapshotChunk] | None = None
+        self._held: SnapshotChunk | None = None
         self._slices_left = math.inf  # until the next tick
         self._slices_at_once = 1
         self._compact_revision = 0  # when the snapshot began
@@ -82,18 +102,32 @@ class Snapshotter:
         return self._newest.index if self._newest is not None else 0
 
     @property
-    def _may_pack(self) -> bool:
-        """Whether the next snapshot may have packed keys; a silent member changes nothing."""
-        all_read = self._is_packed if self.all_read_packed is None else self.all_read_packed
-        return all_read and self._settings.packing.unpacked_keys > 0
+    def _best_format(self) -> _Format:
+        """The newest format that the next snapshot may have; a silent member changes nothing."""
+        if self._settings.packing.unpacked_keys > 0:
+            for each in (_Format.INCREMENTAL, _Format.PACKED):
+                all_read = self._all_read(each)
+                if self._format >= each if all_read is None else all_read:
+                    return each
+        return _Format.PLAIN
+
+    def _all_read(self, wanted: _Format) -> bool | None:
+        return (True, self.all_read_packed, self.all_read_parts)[wanted - 1]
+
+    def _format_for(self, store: Store) -> _Format:
+        best = self._best_format
+        if best is _Format.PACKED and (store.has_evicted_history or not store.packed_count):
+            return _Format.PLAIN
+        return best
 
     @property
     def _must_be_replaced(self) -> bool:
-        return self._is_packed and not self._may_pack
+        return self._format > self._best_format
 
     def entry_due(self, index: LogIndex, now_ms: float) -> bool:
         """Whether to write any entry after `index`, because each snapshot needs a new index."""
-        if not self._must_be_replaced or index > self._newest_index or now_ms < self._entry_at_ms:
+        is_wanted = self._must_be_replaced or self._needs_entry
+        if not is_wanted or index > self._newest_index or now_ms < self._entry_at_ms:
             return False
         self._entry_at_ms = now_ms + _ENTRY_AGAIN_MS
         return True
@@ -104,7 +138,7 @@ class Snapshotter:
         Returns:
             The newest durable one if it is new enough; else None, and a new one is started.
         """
-        is_readable = not (self._is_packed and self.all_read_packed is False)
+        is_readable = self._all_read(self._format) is not False
         if self._newest is not None and self._newest.index >= min_index and is_readable:
             return SnapshotAvailable(self._newest, self._size_bytes)
         self._wanted_index = max(self._wanted_index, min_index)
@@ -119,18 +153,30 @@ class Snapshotter:
             term: of that entry.
             membership: the member list at that index.
         """
-        if self._meta is not None or index <= self._newest_index:
+        if self._meta is not None:
             return False
-        if not self._is_due(store) or not self._fits(store):
+        self._disk_bytes = max(self._disk_bytes, store.footprint.disk_bytes)
+        is_new = index > self._newest_index
+        self._needs_entry = not is_new and self._frees_much(store)
+        if not (is_new and self._is_due(store) and self._fits(store) and store.footprint.follow()):
             return False
         self._meta = SnapshotMeta(index, term, membership)
-        self._begun_bytes = self._bytes_of(store)
-        self._begun_packed = self._may_pack and store.packed_count > 0
-        chunk_bytes = self._settings.snapshot_chunk_bytes
-        self._slices = store.snapshot(chunk_bytes, is_packed=self._begun_packed)
+        self._begun_bytes, self._begun_format = self._bytes_of(store), self._format_for(store)
+        self._slices = self._begin(store)
         self._yielded_ms, self._compact_revision = 0, store.compact_revision
         self.replay.restart()
         return True
+
+    def _begin(self, store: Store) -> Iterator[SnapshotChunk]:
+        storage, size_bytes = self._storage, self._settings.snapshot_chunk_bytes
+        if self._begun_format is not _Format.INCREMENTAL:
+            return store.snapshot(size_bytes, is_packed=self._begun_format is _Format.PACKED)
+        copy_bytes = self._copy_bytes(store)
+        begun = store.incremental_snapshot(
+            storage.open_parts(), storage.token(), copy_bytes, size_bytes
+        )
+        self._increment = (store, begun)
+        return begun.chunks()
 
     def pace(self, store: Store, operations: int) -> None:
         """Allow the slices of one tick; `operations` were served during the last one."""
@@ -144,7 +190,14 @@ class Snapshotter:
 
     def _bytes_of(self, store: Store) -> int:
         footprint = store.footprint
-        return footprint.packed_snapshot_bytes if self._may_pack else footprint.snapshot_bytes
+        chosen = self._format_for(store)
+        if chosen is _Format.INCREMENTAL:
+            return footprint.incremental_snapshot_bytes
+        return (
+            footprint.packed_snapshot_bytes
+            if chosen is _Format.PACKED
+            else footprint.snapshot_bytes
+        )
 
     def _is_due(self, store: Store) -> bool:
         if self._wanted_index > self._newest_index:
@@ -152,7 +205,30 @@ class Snapshotter:
         is_early = self._storage.log_bytes < self._retry_log_bytes
         if is_early and 2 * self._bytes_of(store) > self._refused_bytes:
             return False
-        return self._is_needed(store) or self.replay.is_due(store.footprint, self._may_pack)
+        if self._is_needed(store) or self._frees_much(store):
+            return True
+        chosen = self._format_for(store)
+        if chosen is _Format.INCREMENTAL:
+            return self.replay.is_increment_due(store.key_count - store.packed_count)
+        return self.replay.is_due(store.footprint, chosen is _Format.PACKED)
+
+    def _frees_much(self, store: Store) -> bool:
+        """Whether an incremental snapshot would free much memory, or much space."""
+        if self._best_format is not _Format.INCREMENTAL:
+            return False
+        footprint = store.footprint
+        if footprint.unsaved_bytes >= self._settings.memory.share(32, _UNSAVED_BYTES_MAX):
+            return True
+        if not (self.replay.is_quiet or self.is_short_of_space):
+            return False
+        if self._waste_bytes is None:
+            self._waste_bytes = store.ledger.waste_bytes(
+                self._storage.open_parts(), self._copy_bytes(store)
+            )
+        disk_bytes = footprint.disk_bytes
+        freed_bytes = self._disk_bytes - disk_bytes + self._waste_bytes
+        least_bytes = 0 if self.is_short_of_space else disk_bytes // _FREED_SHARE
+        return freed_bytes >= max(least_bytes, _WORTHWHILE_BYTES)
 
     def _is_needed(self, store: Store) -> bool:
         """Whether a peer, the disk or the format calls for a snapshot."""
@@ -166,20 +242,25 @@ class Snapshotter:
         return log_bytes >= self._bytes_of(store) + _WORTHWHILE_BYTES
 
     def _has_wrong_format(self, store: Store) -> bool:
-        """Whether the newest snapshot must not be packed, or would load much faster if it were."""
-        if self._is_packed or not self._may_pack:
+        """Whether the newest snapshot is too new for a member, or would load faster if packed."""
+        if self._format > _Format.PLAIN or self._format_for(store) is _Format.PLAIN:
             return self._must_be_replaced
         return store.packed_count > self._settings.packing.unpacked_keys
 
     def _fits(self, store: Store) -> bool:
         """Whether there is enough space for a snapshot and the growth of the log meanwhile."""
-        size_bytes = self._bytes_of(store)
+        return self._bytes_of(store) <= self._room_bytes()
+
+    def _copy_bytes(self, store: Store) -> int:
+        return min(self._room_bytes() - self._bytes_of(store), _COPY_BYTES_MAX)
+
+    def _room_bytes(self) -> int:
         reserve_bytes = self._settings.disk_reserve_bytes
         if self.is_short_of_space:
             reserve_bytes //= _ALARM_SHARE  # the log it replaces is larger
         # Always try a small one, because the free space may be unknown, as with a quota.
         free_bytes = self._storage.free_bytes() - reserve_bytes
-        return size_bytes <= max(free_bytes, self._settings.disk_reserve_bytes // _ALARM_SHARE)
+        return max(free_bytes, self._settings.disk_reserve_bytes // _ALARM_SHARE)
 
     def go_on(self) -> None:
         """Pass the slices of one iteration from the store to the storage, if that has room."""
@@ -196,12 +277,14 @@ class Snapshotter:
         self._slices_left -= 1
         # Hold back one slice, so that the last one can be marked.
         following = next(self._slices, None)
+        if following == b"":
+            return 0
         if self._held is not None:
             self._storage.save_chunk(self._meta, self._held, following is None)
         self._held = following
         if following is None:
             self._slices = None
-        return len(following or b"")
+        return chunk_bytes(following or b"")
 
     def saved(self, saved: SnapshotSaved) -> None:
         """Note that a snapshot is durable, or with size 0 that there was no space for it.
@@ -210,7 +293,7 @@ class Snapshotter:
         """
         if saved.meta != self._meta:
             return
-        self._meta = None
+        increment, self._meta, self._increment = self._increment, None, None
         self.replay.ended(self._yielded_ms)
         if saved.size_bytes == 0:
             # On a full disk, retry only when the log has grown or the store has shrunk.
@@ -220,7 +303,13 @@ class Snapshotter:
             return
         self._retry_log_bytes = 0
         self._newest, self._size_bytes = saved.meta, saved.size_bytes
-        self._is_packed = self._begun_packed
+        self._format = self._begun_format
+        if increment is not None:
+            self._adopt(*increment, saved.parts)
+
+    def _adopt(self, store: Store, saved: IncrementalSnapshot, files: PartReaders) -> None:
+        store.adopt(saved, files, self._settings.packing.hot_history_bytes)
+        self._disk_bytes, self._waste_bytes = saved.disk_bytes, None
 
     def abandon(self) -> None:
         """Abandon the current snapshot, because its store was replaced."""
@@ -229,15 +318,20 @@ class Snapshotter:
         self._meta = None
         self._slices = None
         self._held = None
+        self._increment = None
 
     def replaced(self, meta: SnapshotMeta) -> None:
         """Note that a snapshot from the leader has replaced the state."""
         self._newest, self._size_bytes = meta, 0
-        self._is_packed = _is_packed(self._storage)
+        self._format = _format_of(self._storage)
+        self._disk_bytes = self._waste_bytes = 0
         self._wanted_index = 0
         self.replay.restart()
 
 
-def _is_packed(storage: Storage) -> bool:
-    """Whether the newest durable snapshot has packed keys."""
-    return next(storage.open_snapshot(), b"").startswith(PACKED_MAGIC)
+def _format_of(storage: Storage) -> _Format:
+    """Return the format of the newest durable snapshot."""
+    magic = next(storage.open_snapshot(), b"")[: len(PACKED_MAGIC)]
+    return {PACKED_MAGIC: _Format.PACKED, PARTS_MAGIC: _Format.INCREMENTAL}.get(
+        magic, _Format.PLAIN
+    )

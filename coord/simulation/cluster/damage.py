@@ -3,9 +3,11 @@
 from collections.abc import Mapping
 from random import Random
 
+from coord.errors import Corruption
 from coord.simulation.cluster.disk import SECTOR_BYTES, SimulatedDisk
 from coord.simulation.cluster.faults import Harm
 from coord.wal.origin import ORIGIN_NAME
+from coord.wal.part_files import is_part_name, verify_parts
 from coord.wal.segment import segment_name, segment_numbers
 from coord.wal.wal import is_log_file
 
@@ -18,7 +20,7 @@ def copy_of(disk: SimulatedDisk) -> dict[str, bytes]:
 
 
 def damage(disk: SimulatedDisk, harm: Harm, luck: Random, copy: Mapping[str, bytes]) -> str:
-    """Harm one file durably, most often the end of the log; return its name.
+    """Harm one file durably, most often the end of the log or a part file; return its name.
 
     Args:
         disk: has a log.
@@ -29,6 +31,8 @@ def damage(disk: SimulatedDisk, harm: Harm, luck: Random, copy: Mapping[str, byt
     """
     newest = segment_name(segment_numbers(disk)[-1])
     name = newest if luck.random() < 0.5 else luck.choice(sorted(copy_of(disk)))
+    if (parts := list(filter(is_part_name, disk.list()))) and luck.random() < 0.4:
+        name = luck.choice(parts)
     data = disk.peek(name)
     at = luck.randrange(len(data.rstrip(b"\0")))
     if harm is Harm.CUT:
@@ -42,3 +46,14 @@ def damage(disk: SimulatedDisk, harm: Harm, luck: Random, copy: Mapping[str, byt
         if harm is not Harm.REMOVED and name in copy:
             disk.poke(name, copy[name])
     return name
+
+
+def has_damaged_parts(disk: SimulatedDisk) -> bool:
+    """Whether a part in any file has a wrong checksum."""
+    try:
+        for name in filter(is_part_name, disk.list()):
+            file = disk.open(name)
+            list(verify_parts(file, int(name.partition("-")[2], 16), 0, file.size_bytes))
+    except Corruption:
+        return True
+    return False

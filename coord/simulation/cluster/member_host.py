@@ -17,6 +17,8 @@ from coord.node.driver import Node
 from coord.node.membership.bootstrap import Bootstrap, JoinOptions
 from coord.node.peers import Introduce, peer_frames
 from coord.node.settings import NodeSettings
+from coord.protocol.parts import DamagedPart
+from coord.simulation.cluster.damage import has_damaged_parts
 from coord.simulation.cluster.host import CannotStart, Host, Ports
 from coord.simulation.cluster.machine import WalMachine
 from coord.simulation.cluster.old_version import as_old_version
@@ -65,7 +67,7 @@ class MemberHost(Host[Node, WalMachine]):
         """Whether its disk was replaced since it last joined a cluster."""
         self.is_damaged = False
         """Whether a file was harmed since its member last read all of them."""
-        self.damages_found = 0
+        self.damages_found = self.damaged_parts_found = 0
         self.is_old = False
         """Whether its member acts as version 0.3.0."""
         self.on_poll: Callable[[MemberHost], None] | None = None
@@ -91,7 +93,7 @@ class MemberHost(Host[Node, WalMachine]):
         if self.options is not None:
             try:
                 super().start()
-            except Corruption as damage:
+            except (Corruption, DamagedPart) as damage:
                 self._end_damaged(damage)
 
     def crash(self) -> None:
@@ -149,7 +151,8 @@ class MemberHost(Host[Node, WalMachine]):
     def _open(self, folder: Folder) -> None:
         storage = self.machine.open(folder, self.wake)
         self._stand(storage, folder.first_list)
-        self.is_damaged = False  # it was a file that is not needed
+        # A start reads all that is needed, except most parts.
+        self.is_damaged = self.is_damaged and has_damaged_parts(self.machine.disk)
 
     def _build(self, ports: Ports) -> Node:
         assert self._folder is not None
@@ -173,12 +176,16 @@ class MemberHost(Host[Node, WalMachine]):
         if self._arrival is not None:
             self._arrive(self._arrival)
             return
-        try:
-            super()._turn()
-        except (Corruption, FileNotFoundError) as damage:
-            self._end_damaged(damage)
+        super()._turn()
         if self.process is not None and self.process.departure:
             self._finish(self.process.departure)
+
+    def act(self, action: Callable[[Node], None]) -> None:
+        """See Host."""
+        try:
+            super().act(action)
+        except (Corruption, DamagedPart, FileNotFoundError) as damage:
+            self._end_damaged(damage)
 
     def _arrive(self, arrival: Bootstrap) -> None:
         if arrival.origin is None:
@@ -240,6 +247,7 @@ class MemberHost(Host[Node, WalMachine]):
         if not self.is_damaged:
             raise Violation(f"{self.name} has all its data and found damage: {damage}")
         self.damages_found += 1
+        self.damaged_parts_found += str(damage).startswith("parts-")
         has_run = self.process is not None
         self.crash()
         if has_run:

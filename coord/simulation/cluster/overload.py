@@ -137,7 +137,11 @@ class OverloadWorld(World):
         return attrs.evolve(
             super()._node_settings(host, luck),
             packing=PackingSettings(
-                8, idle_ms=0, lease_lead_ms=30, block_keys=luck.choice((8, 16))
+                8,
+                idle_ms=0,
+                lease_lead_ms=30,
+                block_keys=luck.choice((8, 16)),
+                hot_history_bytes=luck.choice((0, 1 << 30)),
             ),
             memory=_LIMITED if self.swarm.load is Load.BACKLOG else _UNLIMITED,
             snapshot_replay_ms=200,
@@ -151,7 +155,11 @@ class OverloadWorld(World):
         if 0 < limit_bytes < store.footprint.held_bytes:
             raise Violation(f"memory: n{number} is killed at {store.footprint.held_bytes} bytes")
         self._peak_keys = max(self._peak_keys, store.key_count - store.packed_count)
-        if self.swarm.load is Load.RANGES and store.bulky_revision > self._tried_revision:
+        if (
+            self.swarm.load is Load.RANGES
+            and store.bulky_revision > self._tried_revision
+            and not store.has_evicted_history
+        ):
             self._tried_revision = store.bulky_revision
             self._try_start(node)
 

@@ -9,6 +9,7 @@ from random import Random
 
 import attrs
 
+from coord.protocol.parts import PartReaders, SnapshotChunk
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,
@@ -166,8 +167,9 @@ class PlainStorage:
         """Return False: the owner completes all requests."""
         return False
 
-    def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
+    def save_chunk(self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool) -> None:
         """See Storage."""
+        assert isinstance(chunk, bytes), "there is no store"
         self._saving.append(chunk)
         if last:
             self._ask(_Save(meta, b"".join(self._saving), received=False, keep_suffix=True))
@@ -208,6 +210,14 @@ class PlainStorage:
     def open_snapshot(self) -> Iterator[bytes]:
         """See Storage."""
         return iter([self._machine.durable.content])
+
+    def open_parts(self) -> PartReaders:
+        """Return the part files of the newest durable snapshot."""
+        return {}
+
+    def token(self) -> int:
+        """Return a random number from 1 to 2**63 - 1, for the ids of new part files."""
+        raise AssertionError("there is no store")
 
     def check(self) -> None:
         """Do nothing: there are no files."""

@@ -9,6 +9,7 @@ import contextlib
 from collections import deque
 from collections.abc import Callable, Iterator
 
+from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import ChunkReceived, ChunkWanted, SnapshotMeta, Write, Written
 from coord.simulation.cluster.disk import Draw, SimulatedCrash, SimulatedDisk
 from coord.wal.identity import Identity
@@ -90,9 +91,9 @@ class SimulatedStorage:
         """Return False: the simulator decides when a write ends."""
         return False
 
-    def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
+    def save_chunk(self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool) -> None:
         """Append to the node's own new snapshot; with `last`, answers SnapshotSaved."""
-        self._backlog_bytes += len(chunk)
+        self._backlog_bytes += chunk_bytes(chunk)
         self._add_file_job(SaveChunk(meta, chunk, last))
 
     def abandon_save(self) -> None:
@@ -119,6 +120,14 @@ class SimulatedStorage:
         """Read the newest durable snapshot in chunks; nothing if there is none."""
         mark = self._wal.log.mark
         return open_chunks(self._disk, mark) if mark is not None else iter(())
+
+    def open_parts(self) -> PartReaders:
+        """Return the part files of the newest durable snapshot."""
+        return self._wal.snapshot_files.parts(self._wal.log.mark)
+
+    def token(self) -> int:
+        """Return a random number from 1 to 2**63 - 1, for the ids of new part files."""
+        return self._wal.disk.token()
 
     def check(self) -> None:
         """Check the files; the step raises Corruption if they are damaged."""
@@ -209,7 +218,7 @@ class SimulatedStorage:
             return
         job = self._file_jobs.popleft()
         if isinstance(job, SaveChunk):
-            self._backlog_bytes -= len(job.chunk)
+            self._backlog_bytes -= chunk_bytes(job.chunk)
         result = do_file_job(self._wal, job)
         if isinstance(result, PutMark):
             self._add_log_job(result)

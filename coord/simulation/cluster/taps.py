@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 
 from coord.node.peers import peer_frames
 from coord.process.clock import Clock
+from coord.protocol.parts import PartReaders, SnapshotChunk
 from coord.raft.messages import (
     ChunkReceived,
     ChunkWanted,
@@ -199,7 +200,7 @@ class TappedStorage:
         """See Storage."""
         return self._inner.flush()
 
-    def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
+    def save_chunk(self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool) -> None:
         """See Storage."""
         self._point.before()
         self._inner.save_chunk(meta, chunk, last)
@@ -236,6 +237,14 @@ class TappedStorage:
     def open_snapshot(self) -> Iterator[bytes]:
         """See Storage."""
         return self._inner.open_snapshot()
+
+    def open_parts(self) -> PartReaders:
+        """Return the part files of the newest durable snapshot."""
+        return self._inner.open_parts()
+
+    def token(self) -> int:
+        """Return a random number from 1 to 2**63 - 1, for the ids of new part files."""
+        return self._inner.token()
 
     def check(self) -> None:
         """See Storage."""

@@ -21,6 +21,7 @@ from coord.protocol import limits
 from coord.protocol.codec import decode_batch
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.model import KeyValue
+from coord.protocol.parts import DamagedPart
 from coord.protocol.requests import Range, RangeReply
 from coord.raft.messages import Entry, EntryKind
 from coord.simulation.cluster.administrator import Administrator
@@ -261,7 +262,10 @@ class World:
         if any(client.watches_behind(int(store.revision)) for client in self.clients):
             return False
         for host, node in live:
-            self.store_checks.compare(host.id, node.store)
+            try:
+                self.store_checks.compare(host.id, node.store)
+            except DamagedPart:
+                return False  # until the member has found it, and was replaced
         return True
 
     @staticmethod
@@ -333,7 +337,11 @@ class World:
         if self.hosts[number - 1].is_old and node.parts.applying.has_budgets:
             raise Violation(f"versions: n{number} has an entry with a budget, which it cannot read")
         self.promotion_checks.observe(node.core.membership)
-        self.store_checks.observe(number, node.store, self.schedule.now_ms)
+        try:
+            self.store_checks.observe(number, node.store, self.schedule.now_ms)
+        except DamagedPart:
+            if not self.hosts[number - 1].is_damaged:  # else the member must find it by itself
+                raise
 
     def _glimpse(self, node: Node) -> None:
         """Record that clients may have seen everything that a crashing node showed."""
@@ -368,6 +376,7 @@ def draw_packing(luck: Random) -> PackingSettings:
         idle_ms=luck.choice((0, 0, 200)),
         lease_lead_ms=luck.choice((0, 0, 30)),
         block_keys=luck.choice((1, 2, 3, 8, 64)),
+        hot_history_bytes=luck.choice((0, 0, 3_000, 1 << 30)),
     )
 
 

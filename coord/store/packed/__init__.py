@@ -3,8 +3,8 @@
 What a member has packed is its own business: no answer, event or digest depends on it. This rests
 on three rules.
 
-1. Only versions older than all kept history are packed, and no claimed keys. A packed key thus
-   looks the same at every revision that can be read.
+1. Only versions older than all history in memory are packed, and no claimed keys. A packed key thus
+   looks the same at every revision that can be read without the archive.
 2. A current key is either packed or unpacked. A change of one key first unpacks it.
 3. Blocks and pages are replaced, never changed, so a copy of the table is a list of its pages.
 """

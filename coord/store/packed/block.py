@@ -1,6 +1,6 @@
 """A block: some neighbouring keys in two compressed parts, with a summary of what is inside.
 
-Blocks are written to snapshots as they are, so their fields are part of snapshot format 2.
+Blocks are written to snapshots as they are, so their fields are part of snapshot formats 2 and 3.
 """
 
 import zlib
@@ -12,6 +12,7 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.store.meter import Meter
+from coord.store.parts.part import Part, bytes_of
 
 KEYS_MAX = 64  # the bits of `gone`
 PREFIX_BYTES = 16
@@ -59,8 +60,22 @@ class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
     """The different leases, as LEASE."""
     key_hashes: bytes
     """Two bytes of the hash of each key, so that a missing key costs no decompression."""
-    names: bytes
-    rest: bytes
+    names: bytes | Part
+    rest: bytes | Part
+    """Both are in memory, or both on disk."""
+
+    def in_memory(self) -> "PackedBlock":
+        """Return the block with its bytes."""
+        return msgspec.structs.replace(self, names=bytes_of(self.names), rest=bytes_of(self.rest))
+
+    @property
+    def body_bytes(self) -> int:
+        """The size of its two compressed parts."""
+        return _size_bytes(self.names) + _size_bytes(self.rest)
+
+
+def _size_bytes(part: bytes | Part) -> int:
+    return len(part) if isinstance(part, bytes) else part.size_bytes
 
 
 def key_hash(key: bytes) -> bytes:
@@ -111,6 +126,11 @@ class BlockCache:
         self.names = lru_cache(_CACHED_BLOCKS)(_open_names)
         self.rest = lru_cache(_CACHED_BLOCKS)(_open_rest)
 
+    def clear(self) -> None:
+        """Forget the results, which keep their files open."""
+        self.names.cache_clear()
+        self.rest.cache_clear()
+
     def rows(self, block: PackedBlock, places: Sequence[int]) -> list[KeyValue]:
         """Return the keys in some rows of a block."""
         self.meter.spend(_ROWS_WORK + len(places) * (1 + block.key_bytes // _BYTES_PER_WORK))
@@ -124,9 +144,9 @@ class BlockCache:
         ]
 
 
-def _open_names(part: bytes) -> Names:
-    return _decode_names(zlib.decompress(part))
+def _open_names(part: bytes | Part) -> Names:
+    return _decode_names(zlib.decompress(bytes_of(part)))
 
 
-def _open_rest(part: bytes) -> Rest:
-    return _decode_rest(zlib.decompress(part))
+def _open_rest(part: bytes | Part) -> Rest:
+    return _decode_rest(zlib.decompress(bytes_of(part)))

@@ -24,10 +24,11 @@ class Page(Summary, frozen=True, array_like=True, gc=False):
 def pages_of(blocks: list[PackedBlock]) -> list[Page]:
     """Divide blocks in ascending order into pages."""
     size = len(blocks) if 0 < len(blocks) <= 2 * PAGE_BLOCKS else PAGE_BLOCKS
-    return [_page(blocks[at : at + size]) for at in range(0, len(blocks), size)]
+    return [page_of(blocks[at : at + size]) for at in range(0, len(blocks), size)]
 
 
-def _page(blocks: list[PackedBlock]) -> Page:
+def page_of(blocks: list[PackedBlock]) -> Page:
+    """Return the page of some blocks in ascending order."""
     create_min, create_max, mod_min, mod_max, version_min, version_max = [
         extreme(map(number, blocks)) for extreme, number in _BOUNDS
     ]

@@ -24,6 +24,7 @@ _ADDED_BLOCKS = 4  # new blocks made by one call
 _NAMES_WORK = 32  # to open the names of a block
 _NAME_BYTES = 70  # overhead of a key in the list of a large removal
 _OVERHEAD_BYTES = 700  # of a block in memory
+_PLACES_BYTES = 200  # in place of a body that is on disk
 
 S = TypeVar("S", bound=Summary)
 
@@ -49,7 +50,7 @@ class PackedKeys:
 
     __slots__ = (
         "_dirty", "cache", "count", "lease_counts", "names_bytes", "pages", "plain_bytes",
-        "stored_bytes",
+        "saved_bytes", "stored_bytes", "unsaved_bytes",
     )  # fmt: skip
 
     def __init__(self, cache: BlockCache | None = None) -> None:
@@ -59,6 +60,8 @@ class PackedKeys:
         """Estimated size of the keys and values."""
         self.stored_bytes = 0
         """Estimated size of the blocks in memory."""
+        self.saved_bytes = self.unsaved_bytes = 0
+        """Size of the compressed keys and values on disk, and of those in memory."""
         self.names_bytes = 0
         """Estimated memory that it takes to delete all keys, whose names are then listed."""
         self.lease_counts: dict[int, int] = {}
@@ -71,8 +74,16 @@ class PackedKeys:
         cls, blocks: list[PackedBlock], lease_counts: dict[int, int], cache: BlockCache
     ) -> "PackedKeys":
         """Build from blocks in ascending order."""
+        return cls.of_pages(pages_of(blocks), lease_counts, cache)
+
+    @classmethod
+    def of_pages(
+        cls, pages: list[Page], lease_counts: dict[int, int], cache: BlockCache
+    ) -> "PackedKeys":
+        """Build from pages in ascending order."""
         made = cls(cache)
-        made.pages, made.lease_counts = pages_of(blocks), lease_counts
+        made.pages, made.lease_counts = pages, lease_counts
+        blocks = [block for page in pages for block in page.blocks]
         made._account(blocks, 1)
         made._dirty = {block.last: None for block in blocks if block.gone}
         return made
@@ -83,6 +94,14 @@ class PackedKeys:
         made.pages = list(self.pages if pages is None else pages)
         made.count = self.count if pages is None else sum(map(_count, made.pages))
         return made
+
+    def relocate(self, at: int, page: Page) -> None:
+        """Replace a page by one with the same blocks in other places."""
+        for old, new in zip(self.pages[at].blocks, page.blocks, strict=True):
+            if old is not new:
+                self._account([old], -1)
+                self._account([new], 1)
+        self.pages[at] = page
 
     # --- read -------------------------------------------------------------------------------
 
@@ -178,9 +197,10 @@ class PackedKeys:
                 if places:
                     yield block, places
 
-    def beside(self, slices: Iterator[list[KeyValue]]) -> Iterator[list[KeyValue]]:
-        """Merge all packed keys into slices of other keys in ascending order; see `merged`."""
-        low = b""
+    def beside(
+        self, slices: Iterator[list[KeyValue]], low: bytes = b"", end: bytes | None = None
+    ) -> Iterator[list[KeyValue]]:
+        """Merge the packed keys of a range into ascending slices of its others; see `merged`."""
         for others in slices:
             if not others:
                 yield others
@@ -192,8 +212,8 @@ class PackedKeys:
                 start = stop
             yield others[start:]
             low = high
-        for block in self.blocks(low, None):
-            yield self.rows(block, low, None)
+        for block in self.blocks(low, end):
+            yield self.rows(block, low, end)
 
     # --- remove -----------------------------------------------------------------------------
 
@@ -351,7 +371,12 @@ class PackedKeys:
             self.count += sign * block.count
             self.plain_bytes += sign * block.count * block.key_bytes
             self.names_bytes += sign * block.count * (len(block.last) + _NAME_BYTES)
-            self.stored_bytes += sign * (len(block.names) + len(block.rest) + _OVERHEAD_BYTES)
+            if isinstance(block.rest, bytes):
+                self.unsaved_bytes += sign * block.body_bytes
+                self.stored_bytes += sign * (block.body_bytes + _OVERHEAD_BYTES)
+            else:
+                self.saved_bytes += sign * block.body_bytes
+                self.stored_bytes += sign * (_PLACES_BYTES + _OVERHEAD_BYTES)
 
     def _count_leases(self, leases: Iterable[int], sign: int) -> None:
         counts = self.lease_counts

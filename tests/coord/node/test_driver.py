@@ -223,7 +223,7 @@ def test_a_grown_log_makes_a_snapshot_that_loads_to_the_same_state() -> None:
         lone.write(Put(b"k%d" % number, b"x" * 500))
     lone.pass_ms(100)  # so few changes wait for a slow tick
     assert "snapshot saved" in lone.reports
-    loader = SnapshotLoader()
+    loader = SnapshotLoader(parts=lone.storage.open_parts())
     for chunk in lone.storage.saved:
         loader.feed(chunk)
     assert loader.finish().revision <= lone.node.store.revision

@@ -22,7 +22,7 @@ from coord.protocol.requests import (
     SortTarget,
 )
 from coord.simulation.cluster.harness.feed import Feed, load
-from coord.store.blocks import Block, End, Head, LeaseRows, PackedRows
+from coord.store.blocks import PACKED_MAGIC, Block, End, Head, LeaseRows, PackedRows
 from coord.store.blockstream import BlockReader, BlockWriter
 from coord.store.packer import VALUE_BYTES_MAX, PackingSettings
 from coord.store.restart import survey
@@ -256,7 +256,7 @@ def _newer(block: Block) -> Block:
 def test_packed_keys_that_do_not_fit_the_rest_are_refused(
     spoil: Callable[[Block], Block], told: str
 ) -> None:
-    writer, blocks = BlockWriter(is_packed=True), BlockReader(allows_packed=True)
+    writer, blocks = BlockWriter(magic=PACKED_MAGIC), BlockReader(allows_packed=True)
     chunks = [
         writer.encode(spoil(b)) for b in blocks.feed(GOLDEN.read_bytes()) if type(b) is not End
     ]

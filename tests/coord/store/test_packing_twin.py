@@ -141,14 +141,16 @@ def _sorted_read(random: Random, revision: int) -> Range:
     return Range(b"a", b"r", random.randint(1, 5), 0, order, target, max_mod_revision=bound)
 
 
-def live(seed: int, steps: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+def live(
+    seed: int, steps: int, monkeypatch: pytest.MonkeyPatch, kind: type[Triplets] = Triplets
+) -> Counter[str]:
     """Run one random life; return what has happened in it."""
     random = Random(seed)
     monkeypatch.setattr(leases, "SORTED_KEYS", random.choice([2, 1000]))
     monkeypatch.setattr(ranges, "FEW_KEYS", random.choice([0, 0, 1000]))
     monkeypatch.setattr(ranges, "LONG_KEYS", random.choice([0, 1000]))
     monkeypatch.setattr(by_number, "WALK_CHANGES", random.choice([0, 100]))
-    stores = Triplets(random)
+    stores = kind(random)
     for step in range(steps):
         monkeypatch.setattr(keyspace, "RUN_KEYS", random.choice([1, 2, 1000]))
         if step % 15 == 0:

@@ -12,6 +12,7 @@ from coord.process.clock import ManualClock
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ClientFrame, HelloReply, NodeFrame, WriteFrame, WriteReply
 from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.parts import NewParts, PartReaders, SnapshotChunk, UsedFiles
 from coord.protocol.requests import OpenWriter, Reply, WriteOp
 from coord.raft.messages import (
     ChunkReceived,
@@ -21,8 +22,10 @@ from coord.raft.messages import (
     Write,
     Written,
 )
+from coord.simulation.cluster.disk import SimulatedDisk
 from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.wal.interfaces import Completion, Recovered, SnapshotSaved
+from coord.wal.part_files import NewPartFiles
 
 CLUSTER = ClusterId(77)
 WRITER = 5
@@ -39,6 +42,9 @@ class InstantStorage:
         self.saving_backlog_bytes = 0
         self.free = 1 << 40
         self.saved: list[bytes] = []
+        self._disk = SimulatedDisk()
+        self._part_files = NewPartFiles(self._disk)
+        self._parts: PartReaders = {}
         self._saving: SnapshotMeta | None = None
         self._answers: list[Completion] = []
 
@@ -51,15 +57,20 @@ class InstantStorage:
         """Whether a write was made durable."""
         return bool(self._answers)
 
-    def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
+    def save_chunk(self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool) -> None:
         """Store the chunks of the newest snapshot; answer SnapshotSaved after the last one."""
         if meta != self._saving:
             self._saving = meta
             self.saved.clear()
-        self.saved.append(chunk)
+        if isinstance(chunk, NewParts):
+            self._part_files.add(chunk.file, chunk.parts)
+        elif isinstance(chunk, UsedFiles):
+            self._parts = {each: self._part_files.files[each] for each in chunk.files}
+        else:
+            self.saved.append(chunk)
         if last:
             self.log_bytes = 0
-            self._answers.append(SnapshotSaved(meta, sum(map(len, self.saved))))
+            self._answers.append(SnapshotSaved(meta, sum(map(len, self.saved)), self._parts))
 
     def abandon_save(self) -> None:
         """Forget the chunks."""
@@ -81,6 +92,14 @@ class InstantStorage:
     def open_snapshot(self) -> Iterator[bytes]:
         """Return nothing: no snapshot was saved before the start."""
         return iter(())
+
+    def open_parts(self) -> PartReaders:
+        """Return the part files of the newest durable snapshot."""
+        return self._parts
+
+    def token(self) -> int:
+        """Return a random number from 1 to 2**63 - 1, for the ids of new part files."""
+        return self._disk.token()
 
     def check(self) -> None:
         """Do nothing: there are no files."""

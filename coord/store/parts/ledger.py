@@ -1,0 +1,80 @@
+"""Which parts the newest snapshot uses, and which files the next one should empty.
+
+A file is removed when no snapshot uses it. Most die whole, because data of one kind and age is
+written together. From the others, the parts in use are copied once they are less than half, which
+at most doubles the writes.
+"""
+
+from collections import Counter
+
+import attrs
+
+from coord.protocol.parts import PartReaders
+from coord.store.packed.page import Page
+from coord.store.parts import part
+from coord.store.parts.part import Part
+
+SMALL_FILES_MAX = 24  # of more, the smaller half is merged: each takes a file descriptor
+
+
+@attrs.frozen
+class SavedPage:
+    """A page whose blocks are all on disk, and the part with their summaries."""
+
+    page: Page
+    part: Part
+    block_bytes: Counter[int]
+    """By file."""
+
+
+def block_bytes(page: Page) -> Counter[int]:
+    """Return the size of a page's blocks in each file; all must be on disk."""
+    sizes: Counter[int] = Counter()
+    for block in page.blocks:
+        for each in (block.names, block.rest):
+            assert isinstance(each, Part)
+            sizes[each.file.id] += each.size_bytes
+    return sizes
+
+
+@attrs.define
+class Ledger:
+    """The parts of one snapshot."""
+
+    pages: dict[int, SavedPage] = attrs.Factory(dict)
+    """By the identity of the page, which is replaced whenever it changes."""
+    groups: dict[bytes, Part] = attrs.Factory(dict)
+    """Groups of unpacked keys, by a hash of their names and revisions."""
+    used_bytes: Counter[int] = attrs.Factory(Counter)
+    """By file."""
+
+    def add(self, used: Part) -> Part:
+        """Count a part as used, and return it."""
+        self.used_bytes[used.file.id] += used.size_bytes
+        return used
+
+    def add_page(self, saved: SavedPage) -> None:
+        """Count a page and its blocks as used."""
+        self.pages[id(saved.page)] = saved
+        self.add(saved.part)
+        self.used_bytes.update(saved.block_bytes)
+
+    def waste_bytes(self, files: PartReaders, copy_bytes_max: int) -> int:
+        """Return the space that can be freed by snapshots that each copy at most so much."""
+        sparse = [each for each in self._sparse(files) if self.used_bytes[each] <= copy_bytes_max]
+        return sum([files[each].size_bytes - self.used_bytes[each] for each in sparse])
+
+    def files_to_keep(self, files: PartReaders, copy_bytes_max: int) -> set[int]:
+        """Return the files that the next snapshot may use; it copies its parts from the others."""
+        small = [each for each in files if 4 * files[each].size_bytes < part.FILE_BYTES]
+        small.sort(key=self.used_bytes.__getitem__)
+        merged = small[: len(small) - SMALL_FILES_MAX // 2] if len(small) > SMALL_FILES_MAX else []
+        kept = set(files)
+        for each in sorted({*self._sparse(files), *merged}, key=lambda n: (self.used_bytes[n], n)):
+            copy_bytes_max -= self.used_bytes[each]
+            if copy_bytes_max >= 0:
+                kept.remove(each)
+        return kept
+
+    def _sparse(self, files: PartReaders) -> list[int]:
+        return [each for each in files if 2 * self.used_bytes[each] < files[each].size_bytes]
