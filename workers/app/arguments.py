@@ -158,6 +158,7 @@ class Signature:
             self._check(parameter)
         self._parameters = {parameter.name: parameter for parameter in parameters}
         self._signature = inspect.Signature(parameters)
+        self._names = tuple(self._parameters)
         self._usual = _usual(parameters)
         by_name = (_Kind.POSITIONAL_OR_KEYWORD, _Kind.KEYWORD_ONLY)
         self._takes_names = all(parameter.kind in by_name for parameter in parameters)
@@ -190,16 +191,18 @@ class Signature:
             BadArguments: an argument does not match; the message names it.
         """
         if self._usual and not kwargs and len(args) == len(self._usual):
-            given = dict(zip(self._usual, args, strict=True))
-        else:
-            given = self._by_name(args, kwargs)
-        return self.bind_some(given)
+            return self.bind_some(dict(zip(self._usual, args, strict=True)))
+        if self._takes_names and not args and tuple(kwargs) == self._names:
+            return self.bind_some(kwargs)
+        return self.bind_some(self._by_name(args, kwargs))
 
     def bind_some(self, given: Mapping[str, object]) -> dict[str, object]:
         """Like `bind`, for named arguments of which any may be missing."""
-        plain = {each: self._plain(each, value) for each, value in given.items()}
-        for each, value in plain.items():
-            self._real(each, value)
+        plain, hints = dict(given), self._hints.found
+        for each, value in given.items():
+            if (kind := type(value)) not in _PLAIN or hints.get(self._named(each)) is not kind:
+                plain[each] = self._plain(each, value)
+                self._real(each, plain[each])
         return plain
 
     def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
@@ -233,12 +236,14 @@ class Signature:
         Raises:
             BadArguments: they do not match this function, such as when it has changed since.
         """
-        if self._takes_names and self._required <= kept.keys() <= self._parameters.keys():
-            found, find = self._hints.found, self._hints.find
-            return [], {
-                each: self._made(each, value, found.get(each) or find(each))
-                for each, value in kept.items()
-            }
+        if self._takes_names and (
+            tuple(kept) == self._names or self._required <= kept.keys() <= self._parameters.keys()
+        ):
+            made, hints = dict(kept), self._hints.found
+            for each, value in kept.items():
+                if (kind := type(value)) not in _PLAIN or hints.get(each) is not kind:
+                    made[each] = self._made(each, value, self._hints.find(each))
+            return [], made
         for each, parameter in self._parameters.items():
             required = parameter.default is _Kind.empty and parameter.kind is not _Kind.VAR_KEYWORD
             if required and each not in kept:

@@ -1,13 +1,15 @@
 """A call of a job function, and the job that is built from it."""
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from itertools import groupby
 from typing import Any, Generic, Protocol, TypeVar
 
 import attrs
 import msgspec
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.codecs.chain import Codecs
@@ -45,17 +47,23 @@ def new_job(
         BadArguments: a template names an argument that was not given.
         Misuse: a limit is invalid (see `limit_of`), or the job would expire before it is due.
     """
-    unique = options.unique
-    job = msgspec.structs.replace(
+    return _job_builder(name, options, now_unix_ms, checked, codecs)(args)
+
+
+def _job_builder(
+    name: str, options: JobOptions, now_unix_ms: int, checked: bool, codecs: Codecs | None
+) -> Callable[[dict[str, object]], NewJob]:
+    """Do the part of `new_job` that needs no arguments; return the function that does the rest."""
+    unique, limits = options.unique, with_order(options.limits, options.order)
+    has_templates = "{" in "".join(limits)
+    job = replace(
         options.job_template,
         name=name,
-        args=args if codecs is None else codecs.encode_args(name, args),
         created_unix_ms=now_unix_ms,
         due_unix_ms=_due(options, now_unix_ms),
         expires_unix_ms=_after(now_unix_ms, options.expires_after_ms),
-        unique=unique_hash(name, options.queue, unique, args, codecs) if unique else "",
         unique_until_unix_ms=_after(now_unix_ms, unique.window_ms) if unique else 0,
-        limits=limit_names(name, with_order(options.limits, options.order), args),
+        limits=() if has_templates else limit_names(name, limits, {}),
         skip_if_dead=skips_dead(options.order),
         group=options.group,
         checked=checked,
@@ -64,15 +72,24 @@ def new_job(
         early_ms = job.due_unix_ms - job.expires_unix_ms
         detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    policy = unique.policy if unique else WhenTaken.REJECT
-    return NewJob(
+    new = NewJob(
         options.queue,
         job,
         options.priority,
-        policy,
+        unique.policy if unique else WhenTaken.REJECT,
         unique.wait_max_ms if unique else 0,
         quota_wait_ms=options.quota_wait_ms,
     )
+
+    def build(args: dict[str, object]) -> NewJob:
+        own = replace(job, args=args if codecs is None else codecs.encode_args(name, args))
+        if unique:
+            own = replace(own, unique=unique_hash(name, options.queue, unique, args, codecs))
+        if has_templates:
+            own = replace(own, limits=limit_names(name, limits, args))
+        return replace(new, job=own)
+
+    return build
 
 
 def _due(options: JobOptions, now_unix_ms: int) -> int:
@@ -148,6 +165,24 @@ class Call(Generic[R_co]):
             checked=self.checked,
             codecs=self.codecs,
         )
+
+
+def new_jobs(calls: Iterable[Call[Any]], now_unix_ms: int) -> list[NewJob]:
+    """Return the job of each call; what calls in a row share is worked out once."""
+    jobs: list[NewJob] = []
+    for _, group in groupby(calls, _all_but_args):
+        alike = list(group)
+        first = alike[0]
+        created_unix_ms = first.created_unix_ms or now_unix_ms
+        build = _job_builder(
+            first.name, first.options, created_unix_ms, first.checked, first.codecs
+        )
+        jobs += [build(call.args) for call in alike]
+    return jobs
+
+
+def _all_but_args(call: Call[Any]) -> tuple[object, ...]:
+    return call.name, id(call.options), call.checked, id(call.codecs), call.created_unix_ms
 
 
 class EnqueueHook(Protocol):

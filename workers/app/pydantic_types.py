@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 _DECODING = frozenset({"Json", "EncodedBytes", "EncodedStr"})  # fields that Pydantic decodes
+_SCALARS = frozenset({type(None), bool, int, float, str})
 
 
 def is_of_pydantic(found: object) -> bool:
@@ -114,18 +115,37 @@ def plain_form(found: Any, to_plain: Callable[[object], object]) -> object:
     if kind.__pydantic_root_model__:
         return to_plain(found.root)
     given = {name: to_plain(value) for name, value in (found.model_extra or {}).items()}
-    for name, field in kind.model_fields.items():
+    for name, given_name, is_decoded in _fields(kind, kind.__pydantic_validator__):
         value = getattr(found, name)
         # A partial update must still tell "not given" from "set to None".
-        if field.exclude or (value is None and name not in found.model_fields_set):
+        if value is None and name not in found.model_fields_set:
             continue
         try:
-            is_decoded = any(type(each).__name__ in _DECODING for each in field.metadata)
-            plain = _dumped(found, name) if is_decoded else to_plain(value)
+            if is_decoded:
+                value = _dumped(found, name)
+            elif type(value) not in _SCALARS:
+                value = to_plain(value)
         except TypeError:  # a type that only Pydantic knows, such as an IP address
-            plain = _dumped(found, name)
-        given[_given_name(name, field)] = plain
+            value = _dumped(found, name)
+        given[given_name] = value
     return given
+
+
+@functools.lru_cache(1024)
+def _fields(model: Any, validator: object) -> list[tuple[str, str, bool]]:
+    """Return each field's name, the name that it is given by, and whether Pydantic decodes it.
+
+    `validator` is only part of the cache's key: rebuilding a model replaces it.
+    """
+    return [
+        (
+            name,
+            _given_name(name, field),
+            any(type(each).__name__ in _DECODING for each in field.metadata),
+        )
+        for name, field in model.model_fields.items()
+        if not field.exclude
+    ]
 
 
 def _dumped(model: Any, name: str) -> object:

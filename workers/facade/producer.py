@@ -24,7 +24,7 @@ from attrs import evolve
 from coord.aliases import Duration, to_seconds
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.call import Call, Sending, hooked
+from coord.workers.app.call import Call, Sending, hooked, new_jobs
 from coord.workers.app.context import DurableContext, body_here, refuse_in_body
 from coord.workers.app.handle import (
     AsyncJobHandle,
@@ -233,7 +233,7 @@ class Producer(AppBase):
         now_unix_ms, codecs = self.timer.now_unix_ms(), self.codecs
         if codecs is not None:  # also for calls that were built by hand
             calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
-        return [call.new_job(now_unix_ms) for call in calls]
+        return new_jobs(calls, now_unix_ms)
 
     async def new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
         """Like `new_jobs`, without letting codecs block the event loop."""
