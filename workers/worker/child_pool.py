@@ -48,7 +48,7 @@ from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, Answer, HeldJob
 from coord.workers.worker.settings import PoolSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
-AHEAD_IN_CHILD_MAX = 32
+AHEAD_IN_CHILD_MAX = 128
 IN_CHILD_MS_MAX = 1_000  # a job that waits in a child has started or is returned by then
 AHEAD_IN_WORKER_US = 20_000  # of work per slot that waits in the worker
 AHEAD_IN_WORKER_MAX = 512

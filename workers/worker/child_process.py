@@ -53,6 +53,8 @@ log = structlog.get_logger("workers")
 _ANSWERS, _OUTPUT = 1, 2  # file descriptors of the child
 EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
 DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
+COLLECT_S = 0.001  # for so long the answers of a child collect in their pipe,
+COLLECT_JOBS_MIN = 32  # if it has so many jobs left to run meanwhile
 
 
 class ChildOwner(Protocol):
@@ -126,6 +128,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self._frames = Frames()
         self._transport: asyncio.SubprocessTransport | None = None
         self._stdin: asyncio.WriteTransport | None = None
+        self._paused: asyncio.ReadTransport | None = None
         self._imported = asyncio.Event()
         self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -267,6 +270,21 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self.kill(f"it sent invalid data: {error}")
         if self.retiring:
             self.retire()
+        elif not self.concurrent and len(self.assigned) >= COLLECT_JOBS_MIN:
+            self._collect_answers()
+
+    def _collect_answers(self) -> None:
+        """Stop reading for a moment: waking for each answer costs more than a short job."""
+        assert self._transport is not None
+        if self._transport.get_returncode() is None:
+            self._paused = cast(asyncio.ReadTransport, self._transport.get_pipe_transport(_ANSWERS))
+            self._paused.pause_reading()
+            asyncio.get_running_loop().call_later(COLLECT_S, self._resume_reading)
+
+    def _resume_reading(self) -> None:
+        paused, self._paused = self._paused, None
+        if paused is not None and not paused.is_closing():
+            paused.resume_reading()
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
         """See asyncio.SubprocessProtocol. A living child that cannot answer any more is killed."""
@@ -278,6 +296,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """See asyncio.SubprocessProtocol. Processes started by its jobs may hold its pipes open."""
         assert self._transport is not None
         self._end_group(self._transport.get_pid())
+        self._resume_reading()
         asyncio.get_running_loop().call_later(DRAIN_S, self._close_pipes)
 
     def _close_pipes(self) -> None:
