@@ -393,18 +393,16 @@ def log_bytes_max(jobs: int) -> int:
 class Tail:
     """The end of the output of any number of threads; one listener can follow it."""
 
-    _first = 0
+    _first = _dropped = _delivered = 0
+    _listen: LogListener | None = None
+    _asked: int | None = None
     fields: Callable[[], dict[str, object]] = dict
     """Returns what names the job whose output this is."""
 
     def __init__(self, bytes_max: int = LOG_BYTES_MAX) -> None:
         self._bytes_max = bytes_max
         self._kept = bytearray()
-        self._dropped = 0
         self._shortening = threading.RLock()
-        self._listen: LogListener | None = None
-        self._asked: int | None = None
-        self._delivered = 0
 
     @property
     def written(self) -> int:

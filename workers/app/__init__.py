@@ -9,5 +9,6 @@ pipeline_data        a pipeline from a file, completed from the catalog
 handle, timeouts     the result of an enqueued job, and why it is late
 context, log_fields  what a running job can use
 hooks, runnable      code around jobs, and a function ready to run within it
+lazy                 attributes that are created on first use
 plumbing             hides internal methods from `dir` and `help`
 """

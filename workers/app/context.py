@@ -18,6 +18,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call, EnqueueHook, Sending
+from coord.workers.app.lazy import lazy
 from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import Cancelled, WorkerStopping
@@ -245,7 +246,6 @@ class Context(HidesPlumbing):
         attempt: the number of this attempt, from 1.
         tags: the tags of the job.
         deadline_unix_ms: when its hard or total limit ends; 0 for never.
-        cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
     _plumbing: ClassVar[tuple[str, ...]] = (
@@ -271,7 +271,11 @@ class Context(HidesPlumbing):
         self.attempt = running.attempt
         self.tags = running.tags
         self.deadline_unix_ms = running.deadline_unix_ms
-        self.cancelled = running.cancelled
+
+    @lazy
+    def cancelled(self) -> CancelSignal:
+        """True once the job is asked to end; check it regularly in long loops."""
+        return self._running.cancelled
 
     @property
     def job(self) -> Job:

@@ -15,7 +15,7 @@ from contextlib import (
     nullcontext,
 )
 from functools import partial
-from typing import Any
+from typing import Any, TypeGuard
 
 import msgspec
 from attrs import frozen
@@ -51,6 +51,12 @@ STORAGE_AGAIN_MS = 5_000
 _HASH_CHARS = 8
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
 _Kind = inspect.Parameter
+_USUAL_RESULTS = frozenset({type(None), bool, int, float, str, list, dict})
+
+
+def is_coroutine(found: object) -> TypeGuard[Coroutine[Any, Any, Any]]:
+    """Tell whether a call returned a coroutine, which must be awaited for the result."""
+    return type(found) not in _USUAL_RESULTS and isinstance(found, Coroutine)  # which is slow
 
 
 @frozen
@@ -131,7 +137,7 @@ class Runnable:
         if self.is_async:
             return coding.around(partial(self._call, running), args)
         result = self._call(running, coding.decoded(args))
-        return coding.after(result) if isinstance(result, Coroutine) else coding.encoded(result)
+        return coding.after(result) if is_coroutine(result) else coding.encoded(result)
 
     def _steps(self, running: Running, args: Mapping[str, object]) -> Steps:
         coding = self.codecs and _Coding(
@@ -183,16 +189,14 @@ class Runnable:
             with part_of(context):
                 self._report_start(running)
                 result = self._function(*positional, **named)
-            return (
-                self._finish(context, lambda: result) if isinstance(result, Coroutine) else result
-            )
+            return self._finish(context, lambda: result) if is_coroutine(result) else result
         result = None  # if a hook suppresses an exception
         try:
             with part_of(context), ExitStack() as around:
                 self._enter_hooks(context, around)
                 self._report_start(running)
                 result = self._function(*positional, **named)
-                if isinstance(result, Coroutine):  # an async function behind a decorator
+                if is_coroutine(result):  # an async function behind a decorator
                     return self._finish(context, lambda: result, around.pop_all())
         except BaseException as error:
             self._after_end_blocking(context, error)
@@ -236,13 +240,15 @@ class Runnable:
 
     def _after_end(self, context: Context, error: BaseException | None) -> list[Awaitable[None]]:
         """Call `after_end` of all hooks; return what has to be awaited of them."""
-        returned: list[object] = []
+        returned: list[Awaitable[None]] = []
         for each in reversed(self.hooks):
             try:
-                returned.append(each.after_end(context, error))
+                found: object = each.after_end(context, error)
+                if found is not None and isinstance(found, Awaitable):
+                    returned.append(found)
             except Exception:  # logged with the attempt
                 context.log.exception("hook %s failed after the end", type(each).__name__)
-        return [each for each in returned if isinstance(each, Awaitable)]
+        return returned
 
     def _after_end_blocking(self, context: Context, error: BaseException | None) -> None:
         if unfinished := self._after_end(context, error):

@@ -5,4 +5,5 @@ attempt, batch          one call of a job function, from encoded job to outcome
 channel                 the pipes to the worker
 capture, log_lines      what jobs print and log
 process, programs       the state of the process, and the programs that jobs start
+loggers                 the settings of its loggers, which are part of that state
 """

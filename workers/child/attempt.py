@@ -6,13 +6,11 @@ requests jobs to be enqueued when it is done.
 
 import contextvars
 import math
-import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from functools import cached_property
 from typing import Protocol
 
 import msgspec
@@ -21,10 +19,13 @@ from attrs import define, field
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
+from coord.process import forks
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batch_function import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
 from coord.workers.app.hooks import handles_losses, handles_outcomes
+from coord.workers.app.lazy import lazy
+from coord.workers.app.runnable import is_coroutine as is_coroutine
 from coord.workers.child.capture import current
 from coord.workers.child.exception_text import (
     ANSWER_S,
@@ -186,7 +187,6 @@ class JobContext:
         attempt: the number of this attempt, from 1.
         tags: the tags of the job.
         deadline_unix_ms: when its hard or total limit ends; 0 for never.
-        cancelled: true once the job is asked to end; check it regularly in long loops.
         cancel_reason: the reason given for the cancellation.
         stopping: true once the worker was told to stop.
         position: the last checkpoint as JSON; "" if there is none.
@@ -197,7 +197,9 @@ class JobContext:
     """
 
     pipe: Pipe | None = None
-    is_called_off = is_overdue = False
+    is_called_off = is_overdue = _has_reported = _is_closed = False
+    cancel_reason = ""
+    deadline_unix_ms = _spawned_bytes = 0
     no_retry_for: tuple[type[BaseException], ...] = ()
 
     def __init__(
@@ -208,19 +210,23 @@ class JobContext:
         self.queue = run.id.partition(":")[0]
         self.attempt = run.attempt
         self.tags = job.tags
-        self.deadline_unix_ms = 0
         if job.hard_limit_ms or job.total_limit_ms:
             self.deadline_unix_ms = _deadline_unix_ms(job, time.time_ns() // 1_000_000)
         self.position = run.position or job.position
         self.stopping = CancelFlag() if stopping is None else stopping
         self._run = run.run
         self._send = send
-        self.cancelled = CancelFlag()
-        self.cancel_reason = ""
         self.spawned: list[Spawned] = []
-        self._spawned_bytes = 0
         self.job = job
-        self._reports = Reports(run.run, send)
+
+    @lazy
+    def cancelled(self) -> CancelFlag:
+        """True once the job is asked to end."""
+        return CancelFlag()
+
+    @lazy
+    def _reports(self) -> "Reports":
+        return Reports(self._run, self._send)
 
     def report_start(self) -> None:
         """Tell the worker that the job starts now, if a rate counts that."""
@@ -249,19 +255,19 @@ class JobContext:
         self.position = encoded.decode()
         self._send(Checkpoint(self._run, self.position))
 
-    @cached_property
+    @lazy
     def link(self) -> FlowLink:
         """See Linked."""
         return FlowLink(self, self._run, self.job, self._send)
 
-    @cached_property
+    @lazy
     def log_fields(self) -> dict[str, object]:
         """See Running."""
         fields = {"job_id": self.id, "job_name": self.name, "queue": self.queue}
         trace = {"trace_id": found} if (found := trace_id_of(self.job.headers)) else {}
         return {**fields, "attempt": self.attempt, **trace}
 
-    @cached_property
+    @lazy
     def reported_by(self) -> set[str]:
         """See Running."""
         return set()
@@ -310,7 +316,9 @@ class JobContext:
         """
         done, total = int(done), int(total)
         ops.natural(done=done, total=total)
-        self._reports.report(done, total, sendable(str(message)[:MESSAGE_CHARS_MAX]))
+        self._has_reported = True  # first, as another thread may be in `close`
+        if not self._is_closed:
+            self._reports.report(done, total, sendable(str(message)[:MESSAGE_CHARS_MAX]))
 
     def enqueue_when_done(
         self,
@@ -339,7 +347,9 @@ class JobContext:
 
     def close(self) -> None:
         """Send no more: the attempt has ended."""
-        self._reports.close()
+        self._is_closed = True
+        if self._has_reported:
+            self._reports.close()
 
 
 def _deadline_unix_ms(job: Job, now_unix_ms: int) -> int:
@@ -523,11 +533,11 @@ class Execution:
     def call(self) -> object:
         """Call the job function; an async function returns a coroutine."""
         self.raise_interruption()
-        pid = os.getpid()
+        pid = forks.pid
         try:
             return self.call_function()
         finally:
-            if os.getpid() != pid:
+            if forks.pid != pid:
                 end_copy(sys.exception())
 
     def call_function(self) -> object:
@@ -686,11 +696,6 @@ def not_runnable(run: RunJob, error: NotRunnable) -> Outcome:
     if error.is_outdated:
         return Stopped(run.run, 0, str(error))
     return Failed(run.run, 0, str(error), again=False, is_misfit=error.is_misfit)
-
-
-def is_coroutine(found: object) -> bool:
-    """Tell whether a call returned a coroutine, which must be awaited for the result."""
-    return isinstance(found, Coroutine)
 
 
 def _shortened(cause: str) -> str:

@@ -32,12 +32,12 @@ class JobLogs:
         self.as_json = as_json
         self.beyond: io.BufferedIOBase = io.BytesIO()
         """Where all output goes in addition to the logs."""
-        self._open: list[Tail] = []
+        self._open: set[Tail] = set()
         self._lines: dict[Tail | None, JsonLines] = {}
 
     def begin(self, log: Tail) -> None:
         """Add the log of a job that starts."""
-        self._open.append(log)
+        self._open.add(log)
 
     def end(self, log: Tail) -> None:
         """Remove the log of a job that has ended."""
@@ -79,7 +79,7 @@ class JobLogs:
         log = current.get()
         if log is not None:
             return log
-        running = self._open[:2]
+        running = list(self._open) if len(self._open) == 1 else []  # threads may change it
         return running[0] if len(running) == 1 else None
 
 
@@ -154,7 +154,7 @@ class StandardStreams:
                 is_same = False
             if not is_same:
                 text.__init__(file, **_TEXT)  # type: ignore[misc]  # loggers refer to this object
-        (sys.stdout, *_), (sys.stderr, *_) = self._streams
+        (sys.stdout, _, _), (sys.stderr, _, _) = self._streams
 
     def _reach_beyond(self) -> None:
         """Open `beyond`; a fork needs a new one, or it would write the buffered output again."""

@@ -36,10 +36,11 @@ class Channel:
 
     def send(self, message: FromChild) -> None:
         """Send one message; blocks while the pipe is full. Can be called from any thread."""
-        left = memoryview(pack(message))
+        data = pack(message)
         with self._sending:
-            while left:
-                left = left[os.write(self._answers_fd, left) :]
+            sent = os.write(self._answers_fd, data)
+            while sent < len(data):
+                sent += os.write(self._answers_fd, memoryview(data)[sent:])
 
     def answer(self, outcome: Outcome) -> None:
         """Send the outcome of an attempt; if it cannot be encoded, send a failure that says so."""
@@ -85,7 +86,7 @@ class Channel:
         data = os.read(self._asked_fd, READ_BYTES)
         if not data:
             return None
-        return [to_child.decode(body) for body in self._frames.feed(data)]
+        return list(map(to_child.decode, self._frames.feed(data)))
 
 
 class Listener:

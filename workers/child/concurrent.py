@@ -72,7 +72,7 @@ class ConcurrentRunner:
             channel: the channel to the worker.
             wanted: the worker's settings for this child.
             logs: the logs of the running jobs of this process.
-            restore: undoes changes that earlier jobs made to the process; called before each job.
+            restore: undoes changes that earlier jobs made to the process; called before new jobs.
         """
         self._functions = functions
         self._channel = channel
@@ -120,7 +120,13 @@ class ConcurrentRunner:
     def _take(self, messages: list[ToChild] | None) -> None:
         if messages is None:
             self._closed.set()
-        for message in messages or ():
+            return
+        if any(isinstance(message, RunJob) for message in messages):
+            self._restore()  # once, because none of them runs before all are started
+        self._handle(messages)
+
+    def _handle(self, messages: list[ToChild]) -> None:
+        for message in messages:
             if isinstance(message, RunJob):
                 self._start(message)
             elif isinstance(message, ToFlow):
@@ -144,7 +150,6 @@ class ConcurrentRunner:
 
     def _start(self, run: RunJob) -> None:
         self._last = run.run
-        self._restore()
         try:
             attempt = begin_any(
                 self._functions,
@@ -158,14 +163,14 @@ class ConcurrentRunner:
             return
         task = asyncio.get_running_loop().create_task(self._run(attempt), name=f"job {run.id}")
         self._running[run.run] = (attempt, task)
-        task.add_done_callback(lambda task: self._answer_for(attempt, task))
+        task.add_done_callback(self._answer_for)
 
-    def _answer_for(self, attempt: Execution, task: asyncio.Task[None]) -> None:
+    def _answer_for(self, task: asyncio.Task[None]) -> None:
         """Send the outcome of a task that ended without sending one.
 
         This happens with GeneratorExit, which bypasses whoever awaits the coroutine that raised it.
         """
-        if attempt.run.run in self._running:
+        if attempt := next((each for each, own in self._running.values() if own is task), None):
             error = asyncio.CancelledError() if task.cancelled() else task.exception()
             self._answer(attempt, attempt.raised(error or RuntimeError("its task gave no answer")))
 
@@ -198,11 +203,15 @@ class ConcurrentRunner:
             task.cancel()
 
     async def _run(self, attempt: Execution) -> None:
-        soft_limit_ms = attempt.job.soft_limit_ms
-        loop, run = asyncio.get_running_loop(), attempt.run.run
-        if soft_limit_ms:
-            loop.call_later(soft_limit_ms / 1000, self._reach_soft_limit, run)
+        alarm, run = None, attempt.run.run
+        if soft_limit_ms := attempt.job.soft_limit_ms:
+            loop = asyncio.get_running_loop()
+            alarm = loop.call_later(soft_limit_ms / 1000, self._reach_soft_limit, run)
+        _, task = self._running[run]
         self._answer(attempt, await self._outcome(attempt))
+        task.remove_done_callback(self._answer_for)
+        if alarm is not None:
+            alarm.cancel()
 
     async def _outcome(self, attempt: Execution) -> Outcome:
         current.set(attempt.tail)

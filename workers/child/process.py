@@ -15,13 +15,13 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
-from operator import attrgetter
 from types import FrameType
 from typing import Any, NoReturn
 
 from coord.old_names.renamed import add_old_names
 from coord.process.usage import own_memory
 from coord.workers.child.capture import JobLogs, StandardStreams
+from coord.workers.child.loggers import LoggerSettings
 
 log = logging.getLogger("coord.workers")
 if sys.platform == "darwin":
@@ -35,7 +35,6 @@ _SIGNALS = sorted(signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP} - _U
 _handler_of: Callable[[int], Any] = importlib.import_module("_signal").getsignal
 # Likewise. All of this is checked after every job.
 _locale: Callable[[int], str] = importlib.import_module("_locale").setlocale
-_settings = attrgetter("handlers", "filters", "level", "propagate", "disabled")
 _HANDLERS: dict[signal.Signals, Callable[[int, FrameType | None], object] | signal.Handlers] = {
     signal.SIGINT: signal.default_int_handler,
     signal.SIGTERM: signal.SIG_DFL,
@@ -55,10 +54,9 @@ class ProcessState:
         self._environment = _environment().copy()
         self._locale = locale.setlocale(locale.LC_ALL)
         self._handlers = list(map(_handler_of, _SIGNALS))
-        self._loggers = _Loggers()
         self._parts: tuple[Callable[[], None], ...] = (
             streams.restore, self._restore_signals, self._restore_files,
-            self._restore_environment, self._loggers.restore,
+            self._restore_environment, LoggerSettings().restore,
         )  # fmt: skip
 
     def restore(self) -> None:
@@ -89,34 +87,6 @@ class ProcessState:
             time.tzset()
         if _locale(locale.LC_ALL) != self._locale:
             locale.setlocale(locale.LC_ALL, self._locale)
-
-
-class _Loggers:
-    """The existing loggers and their settings."""
-
-    def __init__(self) -> None:
-        manager = logging.Logger.manager
-        found = [each for each in manager.loggerDict.values() if isinstance(each, logging.Logger)]
-        self._manager = manager
-        self._disabled_below = manager.disable
-        self._loggers = [manager.root, *found]
-        self._kept = [_copied(_settings(each)) for each in self._loggers]
-
-    def restore(self) -> None:
-        if self._manager.disable != self._disabled_below:
-            logging.disable(self._disabled_below)
-        if list(map(_settings, self._loggers)) == self._kept:
-            return
-        for logger, kept in zip(self._loggers, self._kept, strict=True):
-            logger.handlers, logger.filters, level, logger.propagate, logger.disabled = _copied(
-                kept
-            )
-            logger.setLevel(level)
-
-
-def _copied(settings: tuple[list[Any], list[Any], int, bool, bool]) -> Any:
-    handlers, filters, *rest = settings
-    return (handlers.copy(), filters.copy(), *rest)
 
 
 def _environment() -> dict[bytes, bytes]:

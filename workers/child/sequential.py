@@ -8,6 +8,7 @@ may handle alarms themselves.
 
 import asyncio
 import contextvars
+import math
 import select
 import signal
 import threading
@@ -70,8 +71,8 @@ class SequentialRunner:
         self._state = state
         self._loop = loop or ReusedLoop()
         self._reports_rss = wanted.tell_rss
-        self._waiting: deque[RunJob] = deque()
-        self._arrivals_s: deque[float] = deque()  # of those that wait
+        self._waiting: deque[tuple[RunJob, float]] = deque()
+        """Each job with the time by which it must have started."""
         self._losses: deque[Lost] = deque()
         self._closed = False
         self._guard = threading.Lock()
@@ -93,36 +94,47 @@ class SequentialRunner:
     def serve(self) -> None:
         """Run jobs until the channel is closed and all that arrived have been run."""
         signal.signal(INTERRUPT, self._on_interrupt)
-        while (run := self._next()) is not None:
-            outcome = self._run(run)
-            self._channel.answer(outcome)
+        while self._await_jobs():
+            self._listener.begin()
+            self._run_waiting()
+            self._listener.end()
+
+    def _await_jobs(self) -> bool:
+        """Read the channel until jobs wait; return False if none will come."""
+        while not self._waiting:
+            self._report_losses()
+            if self._closed:
+                return False
+            self._take(self._channel.read())
+        return True
+
+    def _run_waiting(self) -> None:
+        now_s = -math.inf  # the first has not waited behind another
+        while (run := self._start_next(now_s)) is not None:
+            # Each outcome is sent at once, because the next job may end this process.
+            self._channel.answer(self._run(run))
             # Only after the answer: a Recall in between must still list the run, or the worker
             # would take its outcome for lost.
-            self._in_hand = None
+            self._in_hand = self._running = None
             self._state.restore()
-            self._report_losses()
-            if self._has_waited_too_long():
-                # The worker stands still, and would not hear that these jobs are cancelled.
-                self._take([Recall()])
+            if self._losses:
+                self._report_losses()
+            now_s = time.monotonic()
 
     def _report_losses(self) -> None:
         while self._losses:
             if returned := report_loss(self._functions, self._losses.popleft()):
                 self._loop.run(await_loss_hooks(returned))
 
-    def _has_waited_too_long(self) -> bool:
-        with self._guard:
-            return bool(self._waiting) and time.monotonic() - self._arrivals_s[0] > WAIT_S_MAX
-
     def _take(self, messages: list[ToChild] | None) -> None:
         answers: list[Recalled] = []  # several, if the child could not read for a while
+        start_by_s = time.monotonic() + WAIT_S_MAX
         with self._guard:
             if messages is None:
                 self._closed = True
             for message in messages or ():
                 if isinstance(message, RunJob):
-                    self._waiting.append(message)
-                    self._arrivals_s.append(time.monotonic())
+                    self._waiting.append((message, start_by_s))
                     self._last = message.run
                 elif isinstance(message, Cancel | Interrupt):
                     self._cancel(message)
@@ -145,12 +157,11 @@ class SequentialRunner:
     def _recall(self) -> Recalled:
         in_hand = self._in_hand  # the main thread clears it without the lock
         left = () if in_hand is None else (in_hand.run,)
-        returned = tuple(run.run for run in self._waiting)
-        for run in self._waiting:
+        returned = tuple(run.run for run, _ in self._waiting)
+        for run, _ in self._waiting:
             _taken(self._asked, run)
             _taken(self._log_asked, run)
         self._waiting.clear()
-        self._arrivals_s.clear()
         return Recalled(returned, left, self._last)
 
     def _deliver_to_flow(self, message: ToFlow) -> None:
@@ -191,7 +202,8 @@ class SequentialRunner:
             self._log_asked[asked.run] = asked
 
     def _is_to_come(self, run: int) -> bool:
-        return any(each and each.includes(run) for each in (self._in_hand, *self._waiting))
+        waiting = (each for each, _ in self._waiting)
+        return any(each and each.includes(run) for each in (self._in_hand, *waiting))
 
     def _cancel(self, asked: Cancel | Interrupt) -> None:
         running = self._running
@@ -202,27 +214,16 @@ class SequentialRunner:
         elif self._is_to_come(asked.run):
             self._asked[asked.run] = asked
 
-    def _next(self) -> RunJob | None:
-        self._running = None
-        while (run := self._start_next()) is None:
-            self._report_losses()
-            if self._closed:
-                return None
-            self._listener.end()
-            # The last message that the listener took may have been a job.
-            if not (self._waiting or self._losses or self._closed):
-                self._take(self._channel.read())
-        self._listener.begin()
-        return run
-
-    def _start_next(self) -> RunJob | None:
+    def _start_next(self, now_s: float) -> RunJob | None:
         with self._guard:
             if not self._waiting:
                 return None
-            run = self._waiting.popleft()
-            self._arrivals_s.popleft()
-            self._in_hand = run
-            return run
+            if now_s <= self._waiting[0][1]:
+                self._in_hand, _ = self._waiting.popleft()
+                return self._in_hand
+        # The worker stands still, and would not hear that these jobs are cancelled.
+        self._take([Recall()])
+        return None
 
     def _run(self, run: RunJob) -> Outcome:
         try:
@@ -238,34 +239,38 @@ class SequentialRunner:
         attempt.context.pipe = self
         with self._guard:
             self._running = attempt
-            asked, logs_asked = _taken(self._asked, run), _taken(self._log_asked, run)
-        for each in asked:
-            attempt.request_stop(each)
-        for log_asked in logs_asked:
-            attempt.request_log(log_asked, self._channel.send)
+        if self._asked or self._log_asked:
+            self._apply_requests(attempt)
         self._state.logs.begin(attempt.tail)
         attempt.variables.run(current.set, attempt.tail)
         try:
-            return attempt.finished(self._call(attempt))
+            call = self._call_with_alarm if attempt.job.soft_limit_ms else self._call
+            return attempt.finished(call(attempt))
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
             return ending_programs(attempt.raised(error))
         finally:
             self._state.logs.end(attempt.tail)
 
-    def _call(self, attempt: Execution) -> object:
-        soft_limit_s = attempt.job.soft_limit_ms / 1000
-        if not soft_limit_s:
-            return self._result(attempt)
+    def _apply_requests(self, attempt: Execution) -> None:
+        """Pass on what the worker has asked of a job before it started."""
+        with self._guard:
+            stops, logs = _taken(self._asked, attempt.run), _taken(self._log_asked, attempt.run)
+        for stop in stops:
+            attempt.request_stop(stop)
+        for log in logs:
+            attempt.request_log(log, self._channel.send)
+
+    def _call_with_alarm(self, attempt: Execution) -> object:
         try:
             self._alarm_armed = True
             signal.signal(signal.SIGALRM, self._on_alarm)
-            signal.setitimer(signal.ITIMER_REAL, soft_limit_s)
-            return self._result(attempt)
+            signal.setitimer(signal.ITIMER_REAL, attempt.job.soft_limit_ms / 1000)
+            return self._call(attempt)
         finally:
             self._alarm_armed = False
             signal.setitimer(signal.ITIMER_REAL, 0)
 
-    def _result(self, attempt: Execution) -> object:
+    def _call(self, attempt: Execution) -> object:
         try:
             self._is_in_job = True
             found: Any = attempt.variables.run(attempt.call)
