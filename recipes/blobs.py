@@ -120,7 +120,7 @@ class BlobStore:
             Undecodable: it is damaged or has been deleted.
             StorageUnavailable: it may work later.
         """
-        with self._opened(blob) as file:
+        with self._opened(blob.name) as file:
             # Before reading, because the size in a damaged reference may exceed all memory.
             if file.seek(0, os.SEEK_END) != blob.size_bytes:
                 raise self._damaged(blob)
@@ -133,12 +133,26 @@ class BlobStore:
     def chunks(self, blob: Blob) -> Iterator[bytes]:
         """Yield a value in parts. They are checked only at the end; errors as for `read`."""
         digest = hashlib.sha256()
-        with self._opened(blob) as file:
+        with self._opened(blob.name) as file:
             while chunk := file.read(CHUNK_BYTES):
                 digest.update(chunk)
                 yield chunk
         if digest.hexdigest() != blob.sha256:
             raise self._damaged(blob)
+
+    def read_unchecked(self, name: str) -> bytes:
+        """Return a value that carries its own checksum; errors as for `read`."""
+        with self._opened(name) as file:
+            return file.read()
+
+    def names(self) -> list[str]:
+        """Return the names of all files, in any order.
+
+        Raises:
+            StorageUnavailable: it may work later.
+        """
+        with self._reaching():
+            return list(self._objects.names())
 
     def delete_where(
         self, is_unwanted: Callable[[str], bool], *, before_unix_s: float | None = None
@@ -164,16 +178,16 @@ class BlobStore:
         return deleted
 
     @contextmanager
-    def _opened(self, blob: Blob) -> Iterator[BinaryIO]:
-        if "/" in blob.name or "\\" in blob.name:
-            raise Undecodable(f"{blob.name!r:.200} is not the name of a blob")
+    def _opened(self, name: str) -> Iterator[BinaryIO]:
+        if "/" in name or "\\" in name:
+            raise Undecodable(f"{name!r:.200} is not the name of a blob")
         with self._reaching():
             try:
-                with self._objects.open(blob.name) as file:
+                with self._objects.open(name) as file:
                     yield file
             except FileNotFoundError:
                 if self._objects.has(_THERE):
-                    raise Undecodable(f"{self.location(blob.name)} has been deleted") from None
+                    raise Undecodable(f"{self.location(name)} has been deleted") from None
                 raise
 
     def _damaged(self, blob: Blob) -> Undecodable:

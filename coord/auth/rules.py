@@ -37,6 +37,7 @@ from coord.protocol.requests import (
     OpenWriter,
     Put,
     Range,
+    ReadLog,
     SetAlarm,
     SnapshotNext,
     Status,
@@ -195,6 +196,7 @@ RULES: dict[type, Callable[[Rights, Any, KeysOf], str]] = {
     Compact: _root,
     SetAlarm: _root,
     SnapshotNext: _root,
+    ReadLog: _root,
     TransferLeader: _root,
     ChangeMembers: _root,
     Invalid: _nothing,  # a placeholder that only contains an error

@@ -310,6 +310,7 @@ class Client:
     statuses = _portal_method(aio.Client.statuses)
     hash_state = _portal_method(aio.Client.hash_state)
     snapshot_part = _portal_method(aio.Client.snapshot_part)
+    read_log = _portal_method(aio.Client.read_log)
     transfer_leader = _portal_method(aio.Client.transfer_leader)
     members = _portal_method(aio.Client.members)
     add_member = _portal_method(aio.Client.add_member)

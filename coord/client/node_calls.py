@@ -20,8 +20,10 @@ from coord.protocol.requests import (
     HashReply,
     HashState,
     ListMembers,
+    LogReply,
     MemberAct,
     MembersReply,
+    ReadLog,
     ReadOp,
     SnapshotNext,
     SnapshotPartReply,
@@ -130,6 +132,26 @@ class NodeCalls:
             request, timeout_ms, serializable=bool(snapshot), endpoint=endpoint
         )
         return cast(SnapshotPartReply, reply)
+
+    async def read_log(
+        self,
+        first: int = 0,
+        endpoint: str | None = None,
+        *,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
+    ) -> LogReply:
+        """Return about 1 MiB of committed log entries from index `first` on, for a backup.
+
+        The node at `endpoint`, by default the leader, answers once it is up to date.
+
+        Raises:
+            Refused: the user is not root, or the node is older than 0.4.0.
+        """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        ops.natural(first=first)
+        reply = await self._read_if_supported(ReadLog(first), timeout_ms, False, endpoint or LEADER)
+        return cast(LogReply, reply)
 
     async def transfer_leader(
         self, target: int = 0, *, timeout: Duration | None = None, timeout_ms: float | None = None
@@ -254,13 +276,19 @@ class NodeCalls:
     async def _ask_leader(
         self, op: ListMembers | ChangeMembers, timeout_ms: float | None
     ) -> MembersReply:
+        return cast(MembersReply, await self._read_if_supported(op, timeout_ms, True, LEADER))
+
+    async def _read_if_supported(
+        self, op: ReadOp, timeout_ms: float | None, serializable: bool, endpoint: str
+    ) -> Any:
         try:
-            return cast(MembersReply, await self._read(op, timeout_ms, True, LEADER))
+            return await self._read(op, timeout_ms, serializable, endpoint)
         except CoordError as error:
             if error.code is not ErrorCode.MALFORMED:
                 raise
-            # The request is valid, so the leader must be too old to support it.
-            detail = "the leader; update and restart it first"
+            # The request is valid, so the node must be too old to support it.
+            who = "the leader" if endpoint == LEADER else endpoint
+            detail = f"{who}; update and restart it first"
             raise error_from(ErrorCode.MEMBERS_TOO_OLD, detail) from error
 
     async def _read(

@@ -154,6 +154,8 @@ class Node:
             memory=group.memory,
         )
         """Read-only access for other threads."""
+        self.backups = frontend.backups
+        """What continuous backups read."""
         self.probes = frontend.probes
         """Requests from other threads."""
         self.listen: Callable[[], None] = lambda: None

@@ -49,6 +49,7 @@ from coord.wal.disk import RealDisk
 from coord.wal.identity import Identity
 from coord.wal.log import LogSettings
 from coord.wal.origin import Origin
+from coord.wal.spool import SPOOL_NAME, Spool
 from coord.wal.threaded import ThreadedStorage, exit_at_once, open_storage
 
 if TYPE_CHECKING:
@@ -220,6 +221,7 @@ class _Process:
             except (Corruption, OSError) as error:  # of a snapshot or a part that was being read
                 self._fail(error)
             if self._failure is None or isinstance(self._failure, Corruption):
+                node.backups.close()
                 storage.close()
             if self._failure is not None:
                 self._end_failed(node, self._failure)
@@ -285,6 +287,12 @@ class _Process:
         node.listen = lambda: transport.poller.wait(0.0)
         clients.limit_unsent(settings.memory.share(16, sys.maxsize))
         node.accepts = lambda: clients.accepts
+        spool = Spool(
+            config.data_dir / SPOOL_NAME,
+            settings.cluster,
+            lambda why: report("backup spool failed", {"reason": why}),
+        )
+        node.backups.use(spool)
         vitals = node.parts.vitals
         vitals.unix_ms = unix_ms
         vitals.cpu_wait_ms = cpu_wait_ms

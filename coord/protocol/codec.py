@@ -46,18 +46,22 @@ node_frames: Codec[NodeFrame] = Codec(NodeFrame)
 _batches: Codec[Batch] = Codec(Batch)
 
 
-def encode_batch(time_ms: int, frames: tuple[bytes, ...], budget: Budget | None = None) -> bytes:
+def encode_batch(
+    time_ms: int, frames: tuple[bytes, ...], budget: Budget | None = None, unix_ms: int = 0
+) -> bytes:
     """Build a log payload from write frames in their encoded form, without re-encoding them.
 
     Args:
         time_ms: cluster time of the entry, milliseconds.
         frames: each the bytes of one WriteFrame, already decoded once and found valid.
         budget: that of the entry, if all members know budgets.
+        unix_ms: the leader's wall clock, if it has one.
     """
     raw = tuple(map(msgspec.Raw, frames))
-    if budget is None:
-        return bytes((BATCH_VERSION,)) + _encoder.encode((time_ms, raw))
-    return bytes((BUDGET_VERSION,)) + _encoder.encode((time_ms, raw, budget))
+    version = bytes((BATCH_VERSION if budget is None else BUDGET_VERSION,))
+    if unix_ms:
+        return version + _encoder.encode((time_ms, raw, budget, unix_ms))
+    return version + _encoder.encode((time_ms, raw) if budget is None else (time_ms, raw, budget))
 
 
 def decode_batch(payload: bytes) -> Batch:

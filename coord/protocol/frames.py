@@ -289,6 +289,8 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
     frames: tuple[WriteFrame, ...]
     budget: Budget | None = None
     """None until all members know budgets."""
+    unix_ms: int = 0
+    """The leader's wall clock, for restores to a time; 0: unknown. Members ignore it."""
 
 
 def only_renews(frame: WriteFrame) -> bool:

@@ -308,6 +308,12 @@ class ListMembers(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=27
     """Get the members of the cluster and their state from the leader."""
 
 
+class ReadLog(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=28):
+    """Get the applied entries of the answering node from index `first` on; with 0, none."""
+
+    first: Id = 0
+
+
 TxnOp = Put | DeleteRange | Range | Txn | Claim | GiveBack
 WriteOp = (
     Put
@@ -335,6 +341,7 @@ ReadOp = (
     | SnapshotNext
     | ChangeMembers
     | ListMembers
+    | ReadLog
 )
 
 # --- replies ------------------------------------------------------------------------------------
@@ -580,6 +587,8 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     standing_ms: int = -1
     """How long it has had this role and leader, or none; -1: unknown."""
     machine: MachineStatus = MachineStatus()
+    backup_unix_ms: int = 0
+    """Up to when the slowest continuous backup has saved everything; 0: there is none."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):
@@ -649,6 +658,25 @@ class MembersReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2
     members: tuple[MemberState, ...]
 
 
+class LogReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=28):
+    """Consecutive entries; none if the first one is not applied yet, or no longer kept."""
+
+    lineage: int
+    """The cluster id used by clients, which a restore keeps."""
+    cluster: int
+    """Differs after each restore."""
+    applied_index: int
+    revision: int
+    """That at `applied_index`."""
+    unix_ms: int
+    """The member's wall clock."""
+    previous_term: int
+    """Term of the entry before the first; 0: unknown."""
+    last_term: int
+    payloads: tuple[bytes, ...]
+    """Empty for an entry that does not concern the store."""
+
+
 class ErrorReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=31):
     """An ErrorCode with details, in place of the reply."""
 
@@ -678,5 +706,6 @@ Reply = (
     | TransferReply
     | SnapshotPartReply
     | MembersReply
+    | LogReply
     | ErrorReply
 )

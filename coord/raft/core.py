@@ -22,6 +22,7 @@ from coord.raft.messages import (
     Compacted,
     DeferCampaign,
     Effects,
+    Entry,
     Event,
     Heartbeat,
     InstallSnapshot,
@@ -182,6 +183,16 @@ class RaftCore:
         """The leader's state of the followers, read-only; empty on other nodes."""
         role = self._role  # read only once, because another thread may call this
         return tuple(role.followers) if isinstance(role, Leader) else ()
+
+    def term_at(self, index: int) -> int:
+        """Return the term of an entry; negative if it is not known."""
+        return self._state.log.term_at(index)
+
+    def entries(self, first: int, last: int, bytes_max: int) -> tuple[Entry, ...]:
+        """Return kept entries `first` to `last`, as many as fit; a single one may be larger."""
+        if first > last:
+            return ()
+        return self._state.log.batch(first, bytes_max)[0][: last - first + 1]
 
     def snapshot_meta(self, index: int) -> SnapshotMeta:
         """Describe a snapshot of the state after `index`.

@@ -109,6 +109,8 @@ class Store:
         self._writer_id = 0  # writer of the current frame
         self._closing = False  # whether that frame closes its writer
         self._grants = 0  # lease ids chosen in the current entry
+        self.stop_revision = 0
+        """For restores: no later revision is made, also within an entry; 0: no limit."""
         space = self._space
         self._by_key = ChangesByKey(space.history)
         self._packer = Packer(space)
@@ -263,6 +265,8 @@ class Store:
         """End expired leases in order of expiry, each in its own revision, within the budget."""
         space, now_ms, ended = self._space, self._state.time_ms, 0
         while (due := space.leases.next_due(now_ms)) is not None:
+            if space.revision == self.stop_revision:
+                break
             end_lease(space, due, Cause.EXPIRED)
             ended += 1 + len(space.pending)
             space.commit()
@@ -335,13 +339,15 @@ class Store:
         return replies
 
     def _next_general(self, rest: Iterator[WriteOp], replies: list[Reply]) -> WriteOp | None:
-        if self._state.alarms or self._space.account.is_spent:
+        if self._state.alarms or self._space.account.is_spent or self.stop_revision:
             return next(rest, None)
         return put_plainly(self._space, rest, replies)
 
     def _execute(self, op: WriteOp) -> Reply:
         account = self._space.account
         if account.is_spent and self._writer_id != INTERNAL_WRITER:
+            return _DEFERRED
+        if self.stop_revision and self._space.revision == self.stop_revision:
             return _DEFERRED
         if self._state.alarms and _grows(op):
             members = ", ".join(map(str, self.alarms))

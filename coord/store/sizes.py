@@ -10,6 +10,7 @@ from coord.protocol.requests import (
     DeleteReply,
     ErrorReply,
     LeaseTimeToLiveReply,
+    LogReply,
     PutReply,
     RangeReply,
     Reply,
@@ -71,6 +72,8 @@ def answer_bytes(reply: Reply) -> int:
         return _ANSWER_BYTES + kvs_bytes(reply.kvs) + _KEY_VALUE_BYTES * len(reply.kvs)
     if type(reply) is SnapshotPartReply:
         return _ANSWER_BYTES + len(reply.chunk)
+    if type(reply) is LogReply:
+        return _ANSWER_BYTES + sum(map(len, reply.payloads)) + _KEY_BYTES * len(reply.payloads)
     if type(reply) is LeaseTimeToLiveReply:
         return _ANSWER_BYTES + sum(map(len, reply.keys)) + _KEY_BYTES * len(reply.keys)
     if type(reply) is ErrorReply:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from coord.node.clients.backup_feed import BackupFeed
 from coord.node.clients.guard import Guard
 from coord.node.clients.intake import Intake
 from coord.node.clients.outbox import Outbox
@@ -79,7 +80,9 @@ class Frontend:
             applying=applying,
             directory=directory,
             memory=group.memory,
+            vitals=group.vitals,
         )
+        self.backups = BackupFeed(settings, consensus.core, replica, group.vitals)
         self._reads = Reads(draw(0, 2**30) << 32)
         self._read_server = ReadServer(
             settings=settings,
@@ -94,6 +97,7 @@ class Frontend:
             clock=clock,
             vitals=group.vitals,
             turns=group.turns,
+            backups=self.backups,
             guard=guard,
         )
         self._intake = Intake(
@@ -169,6 +173,7 @@ class Frontend:
         """Do a part of the long reads, and of the watches that are behind."""
         if self._applier.is_vacated:
             return
+        self.backups.spool_unsaved(now_ms)
         self._read_server.go_on()
         self._streams.pump(self._applier.store)
         self._streams.send_progress(self._applier.store, now_ms)
@@ -179,6 +184,7 @@ class Frontend:
             self._writes.expire(now_ms)
             self._streams.expire_silent(now_ms)
             self._read_server.fetches.give_up_idle(now_ms)
+            self.backups.refresh(now_ms)
 
     def announce(self, leader: NodeId) -> None:
         """Set the leader that clients are told of; 0 sends them to other nodes."""

@@ -15,6 +15,7 @@ from coord.node.clients.writes import OWN, Origin, WriteBatch, Writes
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
+from coord.node.membership.host_stats import HostStats
 from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.peers import USERS_LEVEL, Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
@@ -46,6 +47,7 @@ class Proposer:
         applying: Applier,
         directory: Directory,
         memory: MemoryPolicy,
+        vitals: HostStats,
     ) -> None:
         self._settings = settings
         self._consensus = consensus
@@ -59,6 +61,7 @@ class Proposer:
         self._applier = applying
         self._directory = directory
         self._memory = memory
+        self._host_stats = vitals
         self._audit = AuditLog(writes, guard, report)
         self.screening = WriteAuthorizer(guard)
         window_ops = _WINDOW_SLICES * settings.apply_slice_ops
@@ -160,7 +163,7 @@ class Proposer:
         """
         time_ms = self._time.reckon_ms(now_ms)
         budget = self._memory.budget
-        payload = self._writes.payload(drain, time_ms, budget)
+        payload = self._writes.payload(drain, time_ms, budget, self._host_stats.unix_ms())
         proposed = self._consensus.step(Propose((payload,)))
         if proposed is None or proposed.first_index == 0:
             is_leaving = self._consensus.core.transferee != 0

@@ -6,6 +6,7 @@ from types import MappingProxyType
 import attrs
 
 from coord.errors import CoordError, ErrorCode
+from coord.node.clients.backup_feed import BackupFeed
 from coord.node.clients.fetches import Fetches
 from coord.node.clients.guard import STRANGER, Guard
 from coord.node.clients.hasher import Hasher
@@ -35,6 +36,7 @@ from coord.protocol.requests import (
     LeaseTimeToLiveReply,
     ListMembers,
     Range,
+    ReadLog,
     ReadOp,
     Reply,
     SnapshotNext,
@@ -75,6 +77,7 @@ class ReadServer:
         vitals: HostStats,
         turns: LoopLatency,
         guard: Guard,
+        backups: BackupFeed,
     ) -> None:
         self._settings = settings
         self._consensus = consensus
@@ -89,6 +92,7 @@ class ReadServer:
         self._host_stats = vitals
         self._turns = turns
         self._guard = guard
+        self._backups = backups
         self.fetches = Fetches(settings.client_cluster, settings.token)
         self._hasher = Hasher()
         self._budget = settings.memory.budget
@@ -254,6 +258,8 @@ class ReadServer:
             return self._transfer(op)
         if isinstance(op, ListMembers):
             return self._members.listed(self._clock.now_ms())
+        if isinstance(op, ReadLog):
+            return self._backups.read(op)
         if isinstance(op, SnapshotNext):
             applying = self._applier
             now_ms = self._clock.now_ms()

@@ -167,9 +167,11 @@ class Writes:
             batch.add(encoded, frame, origin, identity)
         return renewals
 
-    def payload(self, drain: WriteBatch, time_ms: int, budget: Budget | None = None) -> bytes:
+    def payload(
+        self, drain: WriteBatch, time_ms: int, budget: Budget | None = None, unix_ms: int = 0
+    ) -> bytes:
         """Build the log payload for a batch."""
-        return encode_batch(time_ms, tuple(drain.encoded), budget)
+        return encode_batch(time_ms, tuple(drain.encoded), budget, unix_ms)
 
     def remember(
         self,

@@ -33,6 +33,8 @@ class HostStats:
         self._memory = memory
         self.unix_ms: Callable[[], int] = lambda: 0
         """The wall clock; 0 where there is none."""
+        self.backup_unix_ms = 0
+        """See StatusReply."""
         self.syncs: Histogram | None = None
         """Durations of log writes in seconds."""
         self.syncing_ms: Callable[[], float] = lambda: 0.0

@@ -19,7 +19,7 @@ _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"}
 _NOISY_PER_SECOND_MAX = 5
 _WARNINGS = frozenset({
     "troubles", "disk is slow", "space alarm", "snapshot not saved", "log repaired",
-    "member has ended", "member not reached",
+    "member has ended", "member not reached", "backup spool failed",
 })  # fmt: skip
 
 

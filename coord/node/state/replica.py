@@ -43,6 +43,8 @@ class Replica:
         self.time.restart(applying.store.time_ms, clock.now_ms())
         self.is_overrun = False
         """Whether entries arrive so much faster than they are applied that memory runs short."""
+        self.expiring_index = 0
+        """Entries up to here are the next to leave the log, in memory or on disk."""
         self._settings = settings
         self._storage = storage
         self._consensus = consensus
@@ -78,7 +80,7 @@ class Replica:
             applying.applied_bytes = 0
             if self._compact_mark:
                 consensus.step(Compacted(self._compact_mark))
-            self._compact_mark = applying.index
+            self._compact_mark = self.expiring_index = applying.index
         if consensus.leads and not consensus.serves and self._has_caught_up():
             consensus.serving_term = consensus.soft_state.term
             self.time.restart(applying.store.time_ms, now_ms)
@@ -132,6 +134,7 @@ class Replica:
         if not (is_replaying or awaits_compaction) and self.saving.maybe_start(
             applying.store, applying.index, applying.term, applying.membership
         ):
+            self.expiring_index = applying.index
             self._report("snapshot started", {"index": applying.index})
         self.saving.pace(applying.store, self._operations - before)
         self._more_to_tidy = True

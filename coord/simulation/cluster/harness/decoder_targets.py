@@ -146,7 +146,7 @@ def fuzz_batch(data: bytes) -> None:
     except (ProtocolError, Misuse):
         return
     frames = tuple(client_frames.encode(frame) for frame in batch.frames)
-    assert decode_batch(encode_batch(batch.time_ms, frames, batch.budget)) == batch
+    assert decode_batch(encode_batch(batch.time_ms, frames, batch.budget, batch.unix_ms)) == batch
 
 
 def fuzz_zmtp(data: bytes) -> None:

@@ -65,6 +65,7 @@ from coord.protocol.requests import (
     PutReply,
     Range,
     RangeReply,
+    ReadLog,
     ReadOp,
     SnapshotNext,
     Status,
@@ -162,6 +163,7 @@ _EXAMPLES: dict[type, Any] = {
     HashState: HashState(),
     TransferLeader: TransferLeader(),
     SnapshotNext: SnapshotNext(),
+    ReadLog: ReadLog(1),
     ChangeMembers: ChangeMembers(MemberAct.REMOVE, "n1"),
     ListMembers: ListMembers(),
 }
