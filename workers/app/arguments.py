@@ -198,11 +198,13 @@ class Signature:
 
     def bind_some(self, given: Mapping[str, object]) -> dict[str, object]:
         """Like `bind`, for named arguments of which any may be missing."""
-        plain, hints = dict(given), self._hints.found
+        plain, hints, unchecked = dict(given), self._hints.found, []
         for each, value in given.items():
             if (kind := type(value)) not in _PLAIN or hints.get(self._named(each)) is not kind:
                 plain[each] = self._plain(each, value)
-                self._real(each, plain[each])
+                unchecked.append(each)
+        for each in unchecked:
+            self._real(each, plain[each])
         return plain
 
     def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
