@@ -35,7 +35,14 @@ class Canceller:
 
     async def run(self) -> None:
         """Apply requests as they arrive, until cancelled."""
-        await self._cancels.follow(self._on_request)
+        while True:
+            if requests := await self._cancels.new_requests():
+                # Only the newest claim counts: the verdicts on earlier claims of the same job are
+                # already on their way.
+                newest: dict[str, HeldJob] = {held.id: held for held in self._held}
+                for job, reason in requests:
+                    if (held := newest.get(job.removeprefix(UNDO))) is not None:
+                        self._on_request(held, reason, is_undo=job.startswith(UNDO))
 
     def check(self, jobs: Iterable[HeldJob], fetched: Fetched) -> None:
         """Apply the requests that were made before these jobs were claimed."""
@@ -49,20 +56,14 @@ class Canceller:
             else:
                 held.cancel_reason = reason
 
-    def _on_request(self, job: str, reason: str) -> None:
-        # Only the newest claim counts: the verdicts on earlier claims of the same job are already
-        # on their way.
-        wanted = job.removeprefix(UNDO)
-        found = [held for held in self._held if held.id == wanted]
-        if not found:
-            return
-        if job.startswith(UNDO):
+    def _on_request(self, held: HeldJob, reason: str, *, is_undo: bool) -> None:
+        if is_undo:
             act = decode_act(reason.encode())
-            self._recorder.notify_cancel(found[-1], act.what if act else "")
-        elif self._may_undo(found[-1], reason):
-            self._undo(found[-1], reason)
+            self._recorder.notify_cancel(held, act.what if act else "")
+        elif self._may_undo(held, reason):
+            self._undo(held, reason)
         else:
-            self._abort(found[-1], reason)
+            self._abort(held, reason)
 
     def _version(self, held: HeldJob) -> int:
         """Return the version of a job's function in this worker; 0 unless it is durable."""

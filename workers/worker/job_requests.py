@@ -64,13 +64,13 @@ class CancelRequests(Requests):
         request = self.requests.keys.get(self._places.cancel(job))
         return None if request is None else request.value.decode(errors="replace")
 
-    async def follow(self, tell: Callable[[str, str], None]) -> None:
-        """Call `tell` with the job id and reason of each new request, until cancelled."""
-        while True:
-            for event in await self._changes():
-                if event.kind is EventKind.PUT:
-                    job = event.kv.key.removeprefix(self._places.cancels).decode()
-                    tell(job, event.kv.value.decode(errors="replace"))
+    async def new_requests(self) -> list[tuple[str, str]]:
+        """Wait for changes; return the job id and reason of each request among them."""
+        kvs = (event.kv for event in await self._changes() if event.kind is EventKind.PUT)
+        return [
+            (kv.key.removeprefix(self._places.cancels).decode(), kv.value.decode(errors="replace"))
+            for kv in kvs
+        ]
 
 
 # Passes on the logs of running jobs while somebody follows them.
