@@ -308,6 +308,19 @@ class LogChunk(msgspec.Struct, frozen=True, array_like=True, tag=17):
     is_last: bool = False
 
 
+class Forked(msgspec.Struct, frozen=True, array_like=True, tag=48):
+    """A fork server has made the child that the worker asked for."""
+
+    pid: int
+
+
+class Exited(msgspec.Struct, frozen=True, array_like=True, tag=49):
+    """A child of a fork server has ended; a negative code is that of a signal."""
+
+    pid: int
+    code: int
+
+
 ToChild = (
     Configure
     | RunJob
@@ -323,7 +336,7 @@ ToChild = (
 )
 Outcome = Finished | Failed | Snoozed | Stopped
 JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow
-FromChild = Loaded | NotLoaded | JobEvent | Outcome | Recalled | Probed
+FromChild = Loaded | NotLoaded | JobEvent | Outcome | Recalled | Probed | Forked | Exited
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)

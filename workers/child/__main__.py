@@ -3,7 +3,8 @@
 Started as `python -m coord.workers.child PARENT_PID APP MODULE,... [MEMORY_BYTES_MAX] [--json]`.
 Jobs arrive on standard input. Answers are written to the original standard output, and the output
 of jobs goes to standard error. The child has no connection to the cluster. An exception in a job is
-an answer, too, and when the pipe closes, the process ends.
+an answer, too, and when the pipe closes, the process ends. With `--fork-server`, it only
+imports the application, and its forks do the rest.
 """
 
 import faulthandler
@@ -26,6 +27,7 @@ from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.exception_text import import_failure
+from coord.workers.child.fork_server import fork_hazard, serve_forks
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
     ProcessState,
@@ -45,7 +47,7 @@ NOT_LOADED = 3
 
 def main(arguments: list[str]) -> None:
     """Serve jobs until the worker closes the pipe."""
-    parent, app, include, *memory = (each for each in arguments if each != "--json")
+    parent, app, include, *memory = (each for each in arguments if not each.startswith("--"))
     die_with_parent(int(parent), signal.SIGKILL)
     lead_group()
     # These signals may come from anywhere; only the worker decides what happens to a job. They get
@@ -61,6 +63,8 @@ def main(arguments: list[str]) -> None:
     if not logging.getLogger().handlers:
         handler = JobLogHandler(logs.fields, logs.write, as_json=logs.as_json)
         logging.basicConfig(level=logging.INFO, handlers=[handler])
+    if "--fork-server" in arguments:
+        _continue_in_forks(channel, streams)
     with closing(ReusedLoop()) as loop, _started(functions, loop, channel):
         if memory:
             _limit_memory(int(memory[0]), app, channel)
@@ -76,6 +80,22 @@ def main(arguments: list[str]) -> None:
             else:
                 SequentialRunner(functions, channel, wanted, state, loop).serve()
     sys.stdout.flush()
+
+
+def _continue_in_forks(channel: Channel, streams: StandardStreams) -> None:
+    """Be a fork server; return in each fork, once that is set up like any other child."""
+    sys.stdout.flush()
+    if hazard := fork_hazard():
+        channel.send(NotLoaded(sendable(f"{hazard}; do that in the hook around_process")))
+        os._exit(NOT_LOADED)  # without waiting for those threads
+    server = os.getpid()
+    jobs, answers, output = pipes = serve_forks(channel)
+    die_with_parent(server, signal.SIGKILL)
+    lead_group()
+    channel.redirect(jobs, answers)
+    streams.redirect(output)
+    for fd in pipes:
+        os.close(fd)
 
 
 def _pass_over(number: int, frame: FrameType | None) -> None:

@@ -143,6 +143,12 @@ class StandardStreams:
         os.register_at_fork(after_in_child=self._reach_beyond)
         self.restore()
 
+    def redirect(self, fd: int) -> None:
+        """Send all output to a copy of this pipe, in place of the one a fork has inherited."""
+        os.dup2(fd, self._stderr_fd, inheritable=False)
+        os.dup2(fd, 1)
+        os.dup2(fd, 2)
+
     def restore(self) -> None:
         """Restore the streams, whatever was closed, replaced or changed."""
         os.dup2(self._stderr_fd, 1)  # faster than checking whether it is needed

@@ -34,6 +34,11 @@ class Channel:
         self._early: list[ToChild] = []
         self._sending = threading.Lock()
 
+    def redirect(self, asked_fd: int, answers_fd: int) -> None:
+        """Use copies of these pipes in place of those that a fork has inherited."""
+        os.dup2(asked_fd, self._asked_fd, inheritable=False)
+        os.dup2(answers_fd, self._answers_fd, inheritable=False)
+
     def send(self, message: FromChild) -> None:
         """Send one message; blocks while the pipe is full. Can be called from any thread."""
         data = pack(message)

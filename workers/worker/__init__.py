@@ -5,6 +5,7 @@ session                 joins the parts below, which a job passes in this order
 fetcher, offers         claim jobs, or have them assigned while idle
 gatherer                collects the jobs of batch functions
 dispatcher, child_pool  run claimed jobs in child processes
+launcher                starts those processes, or has them forked (`forked_transport`)
 settlement, committer   turn outcomes into transactions, and send them
 canceller, shutdown     end jobs early
 """

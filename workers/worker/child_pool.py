@@ -1,7 +1,7 @@
 """The child processes of a worker: starts them early, gives them jobs, limits and replaces them.
 
 Job functions never run in the process that renews leases. Functions that run in a child process get
-one process per slot, each running one job at a time. Coroutines and functions in threads share one
+up to one process per slot, for one job at a time. Coroutines and functions in threads share one
 process. The pool outlives sessions; when a session is lost, the processes with running jobs are
 killed. A call of a batch function is given like one job; the owner hears only of its members.
 """
@@ -19,7 +19,6 @@ from typing import Protocol
 import structlog
 
 from coord.old_names.renamed import add_old_names
-from coord.process.echo import Echo
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     Cancel,
@@ -45,6 +44,7 @@ from coord.workers.jobs.states import State
 from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, Answer, HeldJob
+from coord.workers.worker.launcher import Launcher
 from coord.workers.worker.settings import PoolSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
@@ -152,7 +152,9 @@ class ChildPool:
         self._tasks: set[asyncio.Task[None]] = set()
         self._stopping = False
         self._runs = 0
-        self._echo = Echo()
+        self._launcher = Launcher(settings, self)
+        self._processes = settings.process_count
+        self._restarts = 0
         self._is_loaded = asyncio.Event()
         self._is_started = False
         self._not_loaded = ""
@@ -216,9 +218,12 @@ class ChildPool:
         for child in children:
             child.kill(_STOPPED)
         await asyncio.gather(*(child.over() for child in children))
+        await self._launcher.close()
 
     def restart(self) -> None:
         """Replace each child once it has finished its jobs, as when the application changed."""
+        self._restarts += 1
+        self._launcher.reload()
         for child in list(self._children):
             self._retire(child)
 
@@ -245,6 +250,13 @@ class ChildPool:
     def is_ready(self) -> bool:
         """Whether any child can be given jobs."""
         return any(child.is_ready for child in self._children)
+
+    def claimable(self, free_slots: int) -> int:
+        """Return for how many free slots to claim at once, as any job may need a process."""
+        if self._processes == self._settings.slots or IN_CHILD not in self.functions.values():
+            return free_slots
+        is_busy = all(child.assigned for child in self._children if not child.concurrent)
+        return min(free_slots, self._processes) if is_busy else free_slots
 
     @property
     def is_stalled(self) -> bool:
@@ -548,7 +560,7 @@ class ChildPool:
             self._send_reports()
         if first:
             self._is_loaded.set()
-            sequences = self._settings.slots if True in kinds else 0
+            sequences = self._processes if True in kinds else 0
             missing = [False] * (sequences - (not child.concurrent))
             missing += [True] * (False in kinds and not child.concurrent)
             for concurrent in missing:
@@ -705,7 +717,7 @@ class ChildPool:
         """Whether there are enough other children, including those being started."""
         alike = [each for each in self._children if each.concurrent == child.concurrent]
         living = len([each for each in alike if not each.retiring])
-        wanted = 1 if child.concurrent else self._settings.slots
+        wanted = 1 if child.concurrent else self._processes
         return living + self._starting(child.concurrent) >= wanted
 
     def _starting(self, concurrent: bool) -> int:
@@ -729,17 +741,11 @@ class ChildPool:
         task.add_done_callback(self._tasks.discard)
 
     async def _start_child(self, *, concurrent: bool) -> None:
-        self._children.append(
-            await ChildProcess.start(
-                self,
-                self._echo,
-                self._settings.app,
-                include=self._settings.include,
-                concurrent=concurrent,
-                memory_bytes_max=self._settings.child_memory_bytes_hard,
-                logs_json=self._settings.logs_json,
-            )
-        )
+        restarts = self._restarts
+        child = await self._launcher.start(concurrent=concurrent)
+        self._children.append(child)
+        if restarts != self._restarts:  # it may have been forked from the old application
+            self._retire(child)
 
     def _notify_capacity(self) -> None:
         if self.owner is not None:

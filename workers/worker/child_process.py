@@ -94,7 +94,7 @@ class ChildOwner(Protocol):
 
 
 class ChildProcess(asyncio.SubprocessProtocol):
-    """A child process; created by `start`.
+    """A child process; created by a `Launcher`.
 
     Attributes:
         concurrent: whether it runs several jobs at the same time.
@@ -146,15 +146,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
     ) -> "ChildProcess":
         """Start a child; `owner.on_loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
-        command = [sys.executable, "-m", "coord.workers.child", str(os.getpid()), app]
-        command.append(",".join(include))
-        if memory_bytes_max:
-            command.append(str(memory_bytes_max))
-        if logs_json:
-            command.append("--json")
         _, protocol = await loop.subprocess_exec(
             lambda: cls(owner, echo, concurrent=concurrent),
-            *command,
+            *child_command(app, include, memory_bytes_max, logs_json),
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
@@ -397,6 +391,19 @@ class ChildProcess(asyncio.SubprocessProtocol):
             )
             return f"child process killed by {name}{likely}"
         return f"child process exited with code {code}"
+
+
+def child_command(
+    app: str, include: Iterable[str], memory_bytes_max: int, logs_json: bool
+) -> list[str]:
+    """Return the command line of a child of this process."""
+    command = [sys.executable, "-m", "coord.workers.child", str(os.getpid()), app]
+    command.append(",".join(include))
+    if memory_bytes_max:
+        command.append(str(memory_bytes_max))
+    if logs_json:
+        command.append("--json")
+    return command
 
 
 def last_output(child: ChildProcess) -> str:

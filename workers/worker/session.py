@@ -289,7 +289,9 @@ class WorkerSession:
             return 0
         ahead = 0 if self._pool.is_stalled else self._run_times.ahead(self._settings.crew.slots)
         is_behind = self._dispatcher.backlog or self._gatherer.calls
-        return 0 if is_behind and not ahead else self._free_slots + ahead
+        if is_behind and not ahead:
+            return 0
+        return self._pool.claimable(self._free_slots) + ahead
 
     def _capacity_for_call(self, queue: str) -> int:
         """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""

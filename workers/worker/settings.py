@@ -65,7 +65,8 @@ def _share(folder: Path) -> float | None:
 
 
 APP_PATTERN = r"[\w.]+(:\w+)?"
-SLOTS_MAX = 1024
+SLOTS_MAX = 100_000
+PROCESSES_MAX = 1024
 GRACE_S = 5.0  # service managers and container engines kill after 10 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 64
@@ -90,7 +91,7 @@ class PoolSettings(_PoolSettingsAliases):
 
     Attributes:
         app: where the job functions are: "package.module:attribute", or a module with one App.
-        slots: number of jobs at a time, 1 to 1024.
+        slots: number of jobs at a time, 1 to 100,000.
         jobs_per_child_max: a child is replaced after so many jobs; 0 for never.
         child_memory_bytes_max: a child that uses more memory than this after a job is replaced; 0
             for never.
@@ -98,6 +99,10 @@ class PoolSettings(_PoolSettingsAliases):
         cancel_grace: how long a job may continue after it was asked to end; then it is killed.
         include: more modules with jobs, besides those that the application includes.
         logs_json: whether the output of jobs goes to the worker's log as lines of JSON.
+        preload: whether children are forked from a process that has imported the application. If
+            that is not safe, or this is not Linux, a warning says so and each child imports it.
+        processes: how many of the slots have a process for functions that run in a child, up to
+            1,024. With 0, all have; of more than 1,024 slots, one for each processor.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -108,6 +113,14 @@ class PoolSettings(_PoolSettingsAliases):
     cancel_grace_ms: int = field(default=5_000, validator=ge(0))
     include: tuple[str, ...] = ()
     logs_json: bool = False
+    preload: bool = False
+    processes: int = field(default=0, validator=and_(ge(0), le(PROCESSES_MAX)))
+
+    @property
+    def process_count(self) -> int:
+        """The number of children that run one job at a time, if any function needs them."""
+        default = self.slots if self.slots <= PROCESSES_MAX else usable_processors()
+        return min(self.slots, self.processes or default)
 
 
 CrewSettings = PoolSettings  # its former name

@@ -45,6 +45,7 @@ from coord.workers.worker.settings import (
     CLEANUP_S,
     GRACE_S,
     PLACES_OF_APP,
+    PROCESSES_MAX,
     SLOTS_MAX,
     PoolSettings,
     WorkerSettings,
@@ -135,6 +136,17 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     default=usable_processors,
     show_default="number of processors it may use",
     help="Number of jobs to run at the same time.",
+)
+@click.option(
+    "--processes",
+    type=click.IntRange(1, PROCESSES_MAX),
+    help="Number of child processes for jobs that need their own; async and thread jobs share "
+    "another. Default: one per slot, or one per processor with more than 1024 slots.",
+)
+@click.option(
+    "--preload",
+    is_flag=True,
+    help="Import the application once, and fork the child processes from it (Linux).",
 )
 @click.option(
     "-n",
@@ -333,6 +345,8 @@ def _settings(
         cancel_grace_ms=options["cancel_grace_ms"],
         include=tuple(name.strip() for each in include for name in each.split(",")),
         logs_json=options["log_format"] == "json",
+        preload=options["preload"],
+        processes=options["processes"] or 0,
     )
     return WorkerSettings(
         # Containers may share a host name, and each has a process 1.

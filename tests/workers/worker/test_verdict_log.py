@@ -1,5 +1,6 @@
 """A worker's log has one line for each attempt that ended, with what there is to know of it."""
 
+import re
 from typing import Any
 
 import pytest
@@ -9,7 +10,7 @@ from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
 from coord.workers.jobs.job import Backoff, Job, JobId
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, judge
-from coord.workers.worker.telemetry import log_verdict
+from coord.workers.worker.telemetry import configure_log, group_alike, log_verdict, log_verdicts
 
 NOW = 1_700_000_000_000
 ID = "mail:500000000000000120000"
@@ -52,3 +53,24 @@ def test_what_was_refused_says_so_and_what_was_put_back_says_nothing() -> None:
     assert "claim had ended" in line(Finished(1, 10), Settled.STALE)["event"]
     assert line(Failed(1, 10, "why"), Settled.CANCELLED)["event"] == "job cancelled"
     assert line(None) is None
+
+
+@pytest.mark.parametrize("log_format", ["console", "json"])
+def test_jobs_that_are_logged_together_get_the_lines_they_would_get_alone(log_format, capfd):
+    kv, results = KeyValue(b"key", b"", 7, 7, 1, 3, 1), []
+    jobs = [("f", "1", 1), ("f", "2", 1), ("f", "3", 2), ("g", "4", 2), ("g", 'a "5"', 2)]
+    for name, item, attempt in jobs:
+        held = HeldJob(JobId("mail", item), kv, Job(name), attempt, started_unix_ms=NOW)
+        results.append((held, judge(held, Finished(1, 10), "w", NOW, float), Settled.DONE))
+    groups = list(group_alike(results))
+    assert [len(alike) for alike, _, _ in groups] == [2, 1, 2]
+    output = configure_log("info", log_format)
+    log = structlog.get_logger().bind(worker="w")
+    for group in groups:
+        log_verdicts(log, *group)
+    for result in results:
+        log_verdict(log, *result)
+    output.finish(5)
+    lines = re.sub(r"[-\d]+T[\d:.]+Z", "", capfd.readouterr().err).splitlines()
+    assert len(lines) == 10
+    assert lines[:5] == lines[5:]

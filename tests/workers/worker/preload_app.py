@@ -1,0 +1,50 @@
+"""Jobs that tell where their module was imported; AT_IMPORT names what the import leaves behind."""
+
+import asyncio
+import os
+import random
+import signal
+import socket
+import threading
+
+from coord.workers import App
+
+app = App()
+all_there = asyncio.Barrier(2_000)
+IMPORTED_IN = os.getpid()
+if os.environ.get("AT_IMPORT") == "thread":
+    threading.Thread(target=threading.Event().wait, name="exporter", daemon=True).start()
+elif os.environ.get("AT_IMPORT") == "connection":
+    server = socket.create_server(("127.0.0.1", 0))
+    connection = socket.create_connection(server.getsockname())
+
+
+@app.job
+def origin() -> tuple[int, int, float]:
+    os.kill(os.getpid(), signal.SIGTERM)  # which no child heeds
+    return IMPORTED_IN, os.getpid(), random.random()
+
+
+@app.job
+def crash() -> None:
+    os.write(2, b"last words")
+    os._exit(7)
+
+
+@app.job
+def hang(kills_parent: bool = False) -> None:
+    if kills_parent:
+        os.kill(IMPORTED_IN, signal.SIGKILL)
+    threading.Event().wait(60)
+
+
+@app.job
+def crash_at(number: int, fatal: int) -> int:
+    if number == fatal:
+        crash()
+    return number
+
+
+@app.job
+async def meet() -> None:
+    await all_there.wait()

@@ -1,0 +1,92 @@
+"""A process that has imported the application, and forks the children of its worker (Linux).
+
+Its standard input is a socket. Each request is a byte with the three pipes of a new child. It
+answers with Forked, and later sends Exited, because only a parent learns how a process has ended.
+It runs no jobs and no hooks, and ends after its last child once the socket is closed.
+"""
+
+import gc
+import os
+import select
+import signal
+import socket
+import stat
+import sys
+import threading
+from contextlib import suppress
+
+from coord.workers.child.channel import READ_BYTES, Channel
+from coord.workers.child_protocol import Exited, Forked
+
+
+def fork_hazard() -> str:
+    """Return what would make the forks of this process go wrong; "" if nothing is known."""
+    for thread in threading.enumerate():
+        if thread is not threading.main_thread():
+            return f"the import has started the thread {thread.name}, which forks would lack"
+    for fd in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):  # it is closed by now, or not connected
+            if stat.S_ISSOCK(os.fstat(fd).st_mode) and (peer := _peer_of(fd)):
+                return f"the import has connected to {peer}, and forks would share the connection"
+    return ""
+
+
+def _peer_of(fd: int) -> object:
+    """Return the address at the other end of a stream; a pair of sockets has none."""
+    was_blocking, found = os.get_blocking(fd), socket.socket(fileno=fd)
+    try:
+        return found.type == socket.SOCK_STREAM and found.getpeername()
+    finally:
+        os.set_blocking(found.detach(), was_blocking)  # a default timeout changes it
+
+
+def serve_forks(channel: Channel) -> list[int]:
+    """Fork on request. Returns only in the forks, with their pipes: jobs, answers and output."""
+    gc.collect()
+    gc.freeze()  # a collection would write to the pages that the children share
+    handlers = {number: signal.getsignal(number) for number in signal.valid_signals()}
+    woken, waker = socket.socketpair()
+    with woken, waker, socket.socket(fileno=os.dup(channel.fileno())) as requests:
+        waker.setblocking(False)
+        wakeup_fd = signal.set_wakeup_fd(waker.fileno(), warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        pipes = _fork_on_request(requests, woken, channel)
+        signal.set_wakeup_fd(wakeup_fd)
+    for number, handler in handlers.items():  # also undoes `reset_signals_in_forks`
+        if handler is not None and signal.getsignal(number) is not handler:
+            signal.signal(number, handler)
+    if (generator := sys.modules.get("numpy.random")) is not None:
+        generator.seed()  # as Python does for its own; else all children would draw the same
+    return pipes
+
+
+def _fork_on_request(requests: socket.socket, woken: socket.socket, channel: Channel) -> list[int]:
+    children: set[int] = set()
+    readable, is_open = select.poll(), True
+    readable.register(requests, select.POLLIN)
+    readable.register(woken, select.POLLIN)
+    while is_open or children:
+        if woken.fileno() in dict(readable.poll()):
+            woken.recv(READ_BYTES)
+            _reap(children, channel)
+        elif not (pipes := socket.recv_fds(requests, 1, 3)[1]):
+            is_open = False
+            readable.unregister(requests)
+        elif pid := os.fork():
+            children.add(pid)
+            channel.send(Forked(pid))
+            for fd in pipes:
+                os.close(fd)
+        else:
+            return pipes
+    os._exit(0)  # each child has run the application's exit handlers
+
+
+def _reap(children: set[int], channel: Channel) -> None:
+    while children:
+        pid, status = os.waitpid(-1, os.WNOHANG)
+        if not pid:
+            return
+        if pid in children:  # else the import has started it
+            children.remove(pid)
+            channel.send(Exited(pid, os.waitstatus_to_exitcode(status)))
