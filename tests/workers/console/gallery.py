@@ -11,9 +11,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from coord.testing.local_cluster import started_cluster
+from tests.workers.console import shop_runs
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served
-from tests.workers.console.shop import opened_shop, paths
+from tests.workers.console.shop import opened_shop, paths, running_worker
 
 SIZES = {"desktop": (1440, 900), "phone": (390, 844)}
 LOOKS = [f"{size}-{scheme}" for size in SIZES for scheme in ("light", "dark")]
@@ -34,6 +35,15 @@ def shop_in_browser() -> Iterator[tuple[Page, Served]]:
         yield page, served
 
 
+def addresses(served: Served) -> Iterator[tuple[str, str]]:
+    """Yield the name and URL of each page. Runs are added only for the last pages."""
+    for name, path in paths(served).items():
+        yield name, f"{served.address}/{path}"
+    with running_worker(served.endpoints, "shop/", shop_runs.APP, shop_runs.QUEUE):
+        for name, path in shop_runs.fill_runs(served).items():
+            yield name, f"{served.address}/{path}"
+
+
 def visit(page: Page, address: str, looks: list[str]) -> Iterator[str]:
     """Open a page, and yield each look while the page has it."""
     page.open(address)
@@ -50,14 +60,16 @@ def main() -> None:
     """Write PAGE-LOOK.png for each page and look."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
-    parser.add_argument("--pages", nargs="+", help="names from shop.paths; all by default")
+    parser.add_argument("--pages", nargs="+", help="such as overview; all by default")
     parser.add_argument("--looks", nargs="+", choices=LOOKS, default=LOOKS)
     options = parser.parse_args()
     options.folder.mkdir(parents=True, exist_ok=True)
     with shop_in_browser() as (page, served):
-        known = paths(served)
-        for name in options.pages or known:
-            for look in visit(page, f"{served.address}/{known[name]}", options.looks):
+        chosen = (
+            each for each in addresses(served) if not options.pages or each[0] in options.pages
+        )
+        for name, address in chosen:
+            for look in visit(page, address, options.looks):
                 page.whole_picture(options.folder / f"{name}-{look}.png")
 
 

@@ -40,14 +40,14 @@ class Served:
     def __init__(self, address: str, endpoints: str, space: str, access: Access) -> None:
         self.address = address
         self._access = access
-        self._endpoints = endpoints
+        self.endpoints = endpoints
         self._places = KeyLayout(space.encode())
 
     def do(self, work: Callable[[JobStore], Awaitable[Any]]) -> Any:
         """Run a coroutine function with the job store, without the console."""
 
         async def connected() -> Any:
-            async with aio.connect(self._endpoints, timeout_ms=20_000, **self._access) as client:
+            async with aio.connect(self.endpoints, timeout_ms=20_000, **self._access) as client:
                 return await work(JobStore(client, self._places))
 
         return asyncio.run(connected())

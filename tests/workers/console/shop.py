@@ -1,6 +1,7 @@
 """A sample application with data for every page of the console."""
 
 import logging
+import math
 import random
 import sys
 from collections.abc import Iterator
@@ -27,6 +28,7 @@ from coord.workers.schedules.store import ScheduleStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
 from tests.workers.console.served import Served, serving
+from tests.workers.console.shop_coordination import FIRST_LEASE, fill_coordination
 
 app = App(space="shop/")
 APP = "tests.workers.console.shop:app"
@@ -51,7 +53,7 @@ def report(context: Context, month: str) -> str:
     """Run until cancelled, or for more than an hour."""
     for done in range(1, 10_000):
         context.progress(min(done, 340), 400, f"customers of {month}")
-        context.log.warning("%s: %s customers read", month, done)
+        context.log.warning("%s: \x1b[32m%s customers\x1b[0m read", month, done)
         if context.cancelled.wait(0.5):
             break
     return month
@@ -71,7 +73,7 @@ async def fill(jobs: JobStore) -> None:
               for n in (4711, 4712, 4713)),
             NewJob("reports", job("report", month="November")),
             *(NewJob("images", job("resize", file=f"cat{n}.png")) for n in range(7)),
-            NewJob("a-queue-with-a-name-that-somebody-found-telling", job(LONG, region="all")),
+            NewJob("recommendations", job(LONG, region="all")),
             NewJob("releases", job("deploy", version="2.4.1")),
         ]
     )  # fmt: skip
@@ -108,6 +110,11 @@ async def _fill_last_day(jobs: JobStore) -> None:
     """Write statistics in which a release has made `charge` slower."""
     timer, chance = jobs.site.timer, random.Random(1)
     now_unix_ms = timer.now_unix_ms()
+
+    def sent(at: int) -> Job:
+        wait_ms = chance.expovariate(1) * (60 + 25 * math.sin(at / 400_000))
+        return Job("send", created_unix_ms=at - round(wait_ms))
+
     for tag, hours, run_ms in (("1.3", range(9, 3, -1), 200), ("1.4", range(3, 0, -1), 700)):
         entry = WorkerEntry("w", "", 1, "", (), 1, (tag,), now_unix_ms - hours[0] * 3_600_000)
         writer = StatisticsWriter(jobs.client, timer, partial(copy, entry))
@@ -120,6 +127,10 @@ async def _fill_last_day(jobs: JobStore) -> None:
                 )
                 counts.done += 1
                 counts.retried += chance.random() < run_ms / 5000
+                for _ in range(round(9 + 4 * math.sin(second / 450 + 3 * hour))):
+                    mail = writer.attempt("mail", sent(at), at, at + chance.randrange(20, 90))
+                    mail.done += 1
+                    mail.retried += chance.random() < (0.15 if 1700 < second < 2200 else 0.005)
                 if second % 50 == 0:
                     await writer.write(jobs.places)
         await writer.write(jobs.places)
@@ -130,6 +141,7 @@ def served_shop(endpoints: str, folder: Path) -> Iterator[Served]:
     """Start a console for the shop. Its jobs wait for a worker."""
     with serving(endpoints, folder, space="shop/") as served:
         served.do(fill)
+        served.do(fill_coordination)
         yield served
 
 
@@ -177,5 +189,8 @@ def paths(served: Served) -> dict[str, str]:
         "schedule": "schedules/nightly-report", "new-schedule": "schedules/new",
         "errors": "errors", "functions": "functions", "function": "functions/charge",
         "queue": "queues/payments", "activity": "activity", "search": "jobs?text=ann",
+        "keys": "keys?prefix=config/", "key": "keys?key=config/checkout", "leases": "leases",
+        "lease": f"leases/{FIRST_LEASE:x}", "locks": "locks", "services": "services",
+        "members": "members",
         "gate": "gates/release", "new-gate": "gates/new", **served.do(find),
     }  # fmt: skip

@@ -3,18 +3,17 @@
 import shutil
 import subprocess
 import tarfile
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.workers.console.chromium import Page, chromium
-from tests.workers.console.served import IN_BROWSER, Served
-from tests.workers.console.shop import opened_shop, paths
+from tests.workers.console.chromium import Page
+from tests.workers.console.gallery import LOOKS, addresses, shop_in_browser, visit
+from tests.workers.console.served import IN_BROWSER
 
 AXE = "axe-core@4.14.1"
-OVERFLOWS = "return [...document.forms].some((form) => form.scrollWidth > form.clientWidth + 1)"
+OVERFLOWS = """return [document.documentElement, ...document.forms].some(
+    (each) => each.scrollWidth > each.clientWidth + 1)"""
 pytestmark = [
     *IN_BROWSER,
     pytest.mark.slow,
@@ -38,36 +37,20 @@ def axe(tmp_path_factory: pytest.TempPathFactory) -> str:
         return found.read().decode()
 
 
-@pytest.fixture(scope="module")
-def shop(endpoints: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
-    with opened_shop(endpoints, tmp_path_factory.mktemp("shop")) as found:
-        yield found
-
-
 def faults(page: Page, axe: str) -> list[tuple[str, str, str]]:
     """Return the violations: rule, description and HTML element."""
-    page.evaluate(axe)
+    if not page.run("return 'axe' in window"):
+        page.evaluate(axe)
     found: dict[str, Any] = page.run("return axe.run(document, {resultTypes: ['violations']})")
     return [(each["id"], each["help"], each["nodes"][0]["html"]) for each in found["violations"]]
 
 
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-@pytest.mark.parametrize("phone", [False, True], ids=["desktop", "phone"])
-def test_axe_finds_nothing(
-    shop: Served, axe: str, tmp_path: Path, phone: bool, scheme: str
-) -> None:
-    with chromium(tmp_path, phone=phone) as page:
-        page.prefer(scheme)
-        if not phone:
-            page.resize(1280, 900)
-        page.open(shop.address)
-        page.wait_for(".need", "3 jobs are dead")
-        page.wait_for("#main", "customers of November")
-        violations = {}
-        for name, path in paths(shop).items():
-            page.open(f"{shop.address}/{path}")
-            page.wait_for("#main h1")
-            if found := faults(page, axe):
-                violations[name] = found
-            assert not page.run(OVERFLOWS), name
-        assert violations == {}
+def test_axe_finds_nothing_and_no_page_is_too_wide(axe: str) -> None:
+    found = []
+    with shop_in_browser() as (page, served):
+        for name, address in addresses(served):
+            for look in visit(page, address, LOOKS):
+                found += [f"{name} {look}: {fault}" for fault in faults(page, axe)]
+                if page.run(OVERFLOWS):
+                    found.append(f"{name} {look}: too wide")
+    assert not found, "\n".join(found)
