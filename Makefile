@@ -19,6 +19,7 @@ HEAVY := $(patsubst %,tests/integration/test_%.py,bench blocked_loop doctor_memb
 HEAVY += $(patsubst %,tests/web/test_%.py,examples frameworks telemetry)
 HEAVY += $(patsubst %,tests/workers/worker/test_%.py,claims_of_workers outcomes)
 HEAVY += $(patsubst %,tests/coord/simulation/cluster/test_%.py,found planted_disk_bugs planted_resource_bugs)
+HEAVY += tests/docs/test_command_examples.py
 HEAVY += tests/examples/test_examples.py tests/workers/console/test_understanding.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart

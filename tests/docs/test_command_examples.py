@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import textwrap
@@ -262,7 +263,10 @@ def test_on_the_embedded_store(lines, shell, tmp_path, monkeypatch):
 def test_the_demo_in_the_order_of_its_page(lines, shell):
     shell(lines[0])
     Path("poems/python.txt").write_text("asyncio has an event loop")
-    shell(*lines[1:])
+    for line in lines[1:]:
+        if "--keep found" in line:
+            shutil.rmtree("found", ignore_errors=True)
+        shell(line)
 
 
 @pytest.mark.parametrize(
