@@ -222,17 +222,25 @@ def database_name(database: Any) -> str:
         database = database.url.database
     if not isinstance(database, str):
         return ""
-    return re.sub(r"//[^/]*@", "//", database.strip()).partition("?")[0].rpartition("/")[2]
+    public = re.sub(r"//([^/]*|[^/:]*:[^@?]*)@", "//", database.strip())
+    return public.partition("?")[0].rpartition("/")[2]
+
+
+def _splits_password(scheme: str, rest: str) -> bool:
+    """Tell whether the parser of a URL would end its password at an unescaped / or @."""
+    if not scheme.startswith(("postgres", "mysql", "mariadb")):
+        return False
+    url = urlsplit(re.sub(r"[][]", "", rest))  # SQLAlchemy allows brackets in a password
+    is_parsed_here = scheme in ("mysql", "mariadb") and not url.query
+    return ("+" not in scheme and "@" in url.path) or (
+        "@" in (url.password or "") and not is_parsed_here
+    )
 
 
 def _from_url(scheme: str, rest: str) -> Connect:
     library = importlib.import_module
-    if (
-        scheme.startswith(("postgres", "mysql", "mariadb"))
-        and "+" not in scheme
-        and "@" in urlsplit(rest).path
-    ):
-        raise ValueError  # the driver would name a part of the password as a wrong port
+    if _splits_password(scheme, rest):
+        raise ValueError  # the driver would name a part of it as a wrong port or host
     if scheme == "django":
         return partial(_of_django, library("django.db").connections, rest or "default")
     if scheme in ("sqlite", "sqlite+aiosqlite"):

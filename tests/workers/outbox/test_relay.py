@@ -12,6 +12,7 @@ from coord.errors import MaybeDone, Misuse, Refused
 from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, WhenTaken
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox import relay as relay_module
+from coord.workers.outbox.databases import database_name
 from coord.workers.outbox.relay import BATCH_ROWS
 from coord.workers.outbox.rows import decode_row, encode_row
 from coord.workers.overview.relays import RelayReport, read_reports, relay_findings
@@ -291,10 +292,18 @@ def test_stored_rows_and_reports_stay_readable(kit, db, url):
     assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
 
 
-@pytest.mark.parametrize("scheme", ["mysql", "postgresql"])
-def test_a_mistyped_url_does_not_show_its_password(scheme):
+@pytest.mark.parametrize(("path", "name"), [("", "127.0.0.1:1"), ("/shop?user=a@b", "shop")])
+def test_the_name_in_reports_has_no_password(path, name):
+    assert database_name(f"postgresql+psycopg://ann:x/secret@127.0.0.1:1{path}") == name
+
+
+@pytest.mark.parametrize(
+    ("scheme", "sign"),
+    [("mysql", "/"), ("postgresql", "/"), ("postgresql", "@"), ("mysql+pymysql", "@")],
+)
+def test_a_mistyped_url_does_not_show_its_password(scheme, sign):
     with pytest.raises(Misuse, match="%2F") as raised:
-        Relay(outbox, f"{scheme}://ann:secret/x@127.0.0.1/shop")
+        Relay(outbox, f"{scheme}://ann:secret{sign}x@127.0.0.1/shop")
     assert ("secret" in str(raised.value), raised.value.__context__) == (False, None)
 
 
