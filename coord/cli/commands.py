@@ -61,6 +61,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "member": ("member:member", "List, add, move, replace and remove members."),
         "transfer-leader": ("transfer_leader:transfer_leader", "Make another member the leader."),
         "snapshot": ("snapshot:snapshot", "Back up the store, and restore it."),
+        "backup": ("backup:backup", "Keep a continuous backup, and copy keys out of it."),
         "compact": ("compact:compact", "Delete old history."),
     },
     "Control access": {

@@ -1,7 +1,6 @@
 """`coord snapshot`: save the store, inspect a snapshot, create a cluster from it."""
 
 import contextlib
-import itertools
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,14 @@ import click
 import coord
 from coord.auth.places import password_key
 from coord.auth.records import ROOT
+from coord.cli.backup_source import (
+    PathOrUrl,
+    is_continuous,
+    open_archive,
+    point_options,
+    point_text,
+    restore_point,
+)
 from coord.cli.connection import with_client
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.snapshot_file import (
@@ -29,6 +36,7 @@ from coord.cli.snapshot_folder import (
 )
 from coord.client.auth import kept_password
 from coord.client.credentials import read_password
+from coord.client.snapshot_parts import snapshot_parts
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import Corruption, ProtocolError, Refused
 from coord.process.clock import unix_ms
@@ -75,7 +83,7 @@ def save(client: coord.Client, form: Format, file: Path) -> None:
         coord snapshot save - | gzip > backup.snap.gz
     """
     is_piped = is_standard_output(file)
-    found = save_pieces(file, _fetch(client))
+    found = save_pieces(file, (part.chunk for part in snapshot_parts(client)))
     with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
         if form is Format.SIMPLE:
             where = "" if is_piped else f" at {file}"
@@ -99,6 +107,8 @@ def status(file: Path, form: Format) -> None:
         coord snapshot status backup.snap -w table
         coord snapshot status /var/lib/coord/n3
     """
+    if is_continuous(str(file)):
+        raise click.UsageError(f"{file} is a continuous backup: use `coord backup verify`")
     if file.is_dir():
         print_offline(read_folder(file), form)
     else:
@@ -106,7 +116,7 @@ def status(file: Path, form: Format) -> None:
 
 
 @snapshot.command(name="restore")
-@click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
+@click.argument("source", metavar="FILE", type=PathOrUrl(exists=True, allow_dash=True))
 @click.option(
     "--name", required=True, help="Name of the member, one of those in --initial-cluster."
 )
@@ -149,8 +159,9 @@ def status(file: Path, form: Format) -> None:
     metavar="FILE",
     help="Set the password of root to the one in this file, if it is lost.",
 )
+@point_options
 def restore(
-    file: Path,
+    source: str,
     name: str,
     data_dir: Path,
     initial_cluster: str,
@@ -159,6 +170,9 @@ def restore(
     majority_lost: bool,
     salvage: bool,
     new_root_password_file: str | None,
+    until: str | None,
+    revision: int | None,
+    encryption_key_file: Path | None,
 ) -> None:
     """Create the data folder of one member of a new cluster from FILE.
 
@@ -166,6 +180,9 @@ def restore(
     start the members with `coord serve` and the same --initial-cluster. The cluster starts once all
     of them are running, and refuses members of the old one. Alternatively, restore only one member,
     and let the others join with `coord serve --join`.
+
+    FILE may be the folder or URL of `coord backup follow`. --until or --revision then chooses the
+    point to restore; the default is the newest.
 
     If a majority of the members is lost for good, FILE is the data folder of a remaining member,
     which must be stopped. The folder is not changed. All entries of its log are used, and the
@@ -191,9 +208,20 @@ def restore(
 
     members = parse_initial_cluster(initial_cluster)
     config = _config(name, data_dir, members, cluster_token)
-    offline = read_folder(file, salvage) if file.is_dir() else None
+    file, offline = Path(source), None
     pieces: Iterator[bytes]
-    if offline is None:
+    if is_continuous(source):
+        if bump_revision:
+            raise click.UsageError("--bump-revision could repeat revisions of a continuous backup")
+        archive = open_archive(source, encryption_key_file)
+        point = restore_point(archive, until, revision)
+        click.echo(f"restoring {point_text(point)}")
+        pieces, index = point.store.snapshot(), int(point.store.applied_index)
+        revision = point.highest_revision
+        lineage = survey(archive.read_snapshot(point.snapshot), cluster_token).lineage
+    elif until is not None or revision is not None:
+        raise click.UsageError("--until and --revision need a backup of `coord backup follow`")
+    elif not file.is_dir():
         # Beside the data: a container may have no other place to write.
         scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
         backup = click.get_current_context().with_resource(open_backup(file, scratch))
@@ -201,6 +229,7 @@ def restore(
         pieces, revision, index = pieces_of(backup), found.revision, found.applied_index
         lineage = found.lineage
     else:
+        offline = read_folder(file, salvage)
         # A damaged folder may not name its members any more.
         if not majority_lost and (offline.voters or not salvage):
             check_alone(offline, file)
@@ -218,13 +247,11 @@ def restore(
     try:
         restore_member(config, chunks, max(index, 1), lineage, lowest)
     except Refused as error:
-        raise Refused(f"{file} has no user root with a password", error.code) from None
+        raise Refused(f"{source} has no user root with a password", error.code) from None
     except OSError as error:
         raise coord.CoordError(f"{data_dir}: {error}") from error
-    if bump_revision:
-        click.echo(f"{name} starts at revision {revision + bump_revision} in {data_dir}")
-    else:
-        click.echo(f"{name} starts at revision {lowest} or above in {data_dir}")
+    start = revision + bump_revision if bump_revision else f"{lowest} or above"
+    click.echo(f"{name} starts at revision {start} in {data_dir}")
     if lowest != clock_revision(now_ms):
         why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
         risk = "revisions can go back if the cluster was restored since this backup was saved"
@@ -247,19 +274,6 @@ def _config(name: str, data_dir: Path, members: dict[str, str], token: str) -> N
         initial_cluster=members,
         cluster_token=token,
     )
-
-
-def _fetch(client: coord.Client) -> Iterator[bytes]:
-    """Yield the parts of a snapshot, all from one node."""
-    here = client.status()
-    address = next(member.client for member in here.members if member.node == here.node)
-    number = 0
-    for count in itertools.count():
-        part = client.snapshot_part(number, count, address or None)
-        yield part.chunk
-        if part.last:
-            return
-        number = part.snapshot
 
 
 def _survey(file: Path, pieces: Iterator[bytes], token: str = "") -> SnapshotSummary:

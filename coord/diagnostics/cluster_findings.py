@@ -14,6 +14,7 @@ from coord.diagnostics.finding import Finding, error, note, warning
 from coord.diagnostics.members import Member, leader_text, statuses_of
 from coord.diagnostics.network_findings import is_cut_off, misses_leader, network_findings
 from coord.durations import span_text
+from coord.protocol import backup_position
 from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
 from coord.protocol.member_warnings import MEMORY_ALARM, is_held_up, lacks_cpu, member_warnings
 from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
@@ -26,6 +27,7 @@ WAITS_MS = 60_000  # for a new member to start, to get its vote, or to be admitt
 CALLED_MS = 60_000  # ignore attempts to join that are older
 CLOCK_MS = 2_000.0
 ACCEPTED_ONLY = "connected, but no answer"  # in the error of a client: only the system answers
+BACKUP_AGE_MS = 300_000
 FULL_SOON_S = 4 * 3_600
 
 
@@ -58,12 +60,25 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     yield from _newcomers(ours, facts.listed)
     yield from _contents(ours, facts)
     yield from _disks(ours)
+    yield from _backup(ours)
     yield from _clocks(facts.clocks)
     yield from _versions(ours, facts.listed)
     for status in ours:
         if status.longest_turn_ms > SLOW_TURN_MS:
             text = f"its event loop was blocked for up to {status.longest_turn_ms:.0f} ms at a time"
             yield warning(f"member {status.name}", text)
+
+
+def _backup(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
+    newest = max(statuses, key=lambda status: (status.applied_index, status.backup_unix_ms))
+    age_ms = newest.unix_ms - newest.backup_unix_ms
+    if newest.backup_unix_ms and age_ms > BACKUP_AGE_MS:
+        yield warning(
+            "backup",
+            f"a continuous backup is {span_text(age_ms)} behind: start `coord backup follow`, or "
+            f"read its log. `coord get --prefix {backup_position.PREFIX.decode()}` lists all; "
+            "delete the key of one that is no longer wanted",
+        )
 
 
 def own_statuses(members: Iterable[Member]) -> list[StatusReply]:

@@ -19,7 +19,8 @@ _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"}
 _NOISY_PER_SECOND_MAX = 5
 _WARNINGS = frozenset({
     "troubles", "disk is slow", "space alarm", "snapshot not saved", "log repaired",
-    "member has ended", "member not reached", "backup spool failed",
+    "member has ended", "member not reached", "backup spool failed", "backup interrupted",
+    "backup has a gap", "backup position not stored", "old objects not deleted",
 })  # fmt: skip
 
 

@@ -74,6 +74,11 @@ def _refused(it: Watched) -> dict[str, float]:
     return {ErrorCode(code).name.lower(): count for code, count in codes.items()}
 
 
+def _backup_s(it: Watched) -> dict[str, float]:
+    unix_ms = it.parts.vitals.backup_unix_ms
+    return {"continuous": unix_ms / 1000} if unix_ms else {}
+
+
 def _log_bytes(it: Watched) -> int:
     return sum(file.st_size for file in _files(it.data_dir, segment_number))
 
@@ -136,6 +141,13 @@ METRICS: tuple[Metric[Watched], ...] = (
     ),
     Metric("coord_term", GAUGE, "The current Raft term.", lambda it: it.node.core.term),
     # --- the log ---
+    Metric(
+        "coord_backup_timestamp_seconds",
+        GAUGE,
+        "Up to when the slowest continuous backup has saved all writes.",
+        _backup_s,
+        labels=("kind",),
+    ),
     Metric(
         "coord_proposals_committed_total",
         COUNTER,

@@ -1,0 +1,156 @@
+"""Writes and reads the objects of a backup.
+
+    offset  bytes
+         0      8   "coordbak"
+         8      1   format version, 1
+         9      1   1 if the body is encrypted, else 0
+        10      n   body: zlib; then, if encrypted, AES-256-GCM with the name as associated data
+      10+n     32   SHA-256 of the object's name and all bytes before
+
+A part contains bytes of a snapshot as `coord snapshot save` writes it; all others contain Entries.
+"""
+
+import hashlib
+import re
+import zlib
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+import msgspec
+
+from coord.backup.catalog import Kind, ObjectName, parse_name
+from coord.errors import Corruption, ErrorCode, Misuse
+from coord.process.directory_sync import sync_directory_at
+from coord.protocol.codec import Codec
+from coord.recipes.blobs import BlobStore
+from coord.recipes.errors import StorageMisconfigured, Undecodable
+from coord.workers.codecs.encryption import Encryption
+
+_MAGIC = b"coordbak"
+_VERSION = 1
+_DIGEST_BYTES = 32
+
+
+class Entries(msgspec.Struct, frozen=True, array_like=True):
+    """Payloads as in a LogReply, and the term of the object's last index; stored as msgpack."""
+
+    last_term: int
+    payloads: tuple[bytes, ...] = ()
+
+
+_entries: Codec[Entries] = Codec(Entries)
+
+
+class Archive:
+    """A folder or URL with one backup. Every method may raise StorageUnavailable."""
+
+    def __init__(self, place: str, key: bytes | str | None = None) -> None:
+        """Prepare; nothing is opened.
+
+        Raises:
+            Misuse: the key is not 32 bytes, base64 or hex, or the URL needs a missing package.
+        """
+        place = place.removeprefix("file://")
+        self._folder = None if "://" in place else Path(place).expanduser().absolute()
+        place = str(self._folder or place.rstrip("/"))
+        self.place = re.sub(r"(?<=://)[^/]*@", "", place)
+        """The absolute path, or the URL without credentials."""
+        self._blobs = BlobStore(place, file_mode=0o600)
+        self._cipher = None if key is None else Encryption({1: key})
+
+    def set_up(self) -> None:
+        """Create the folder if it is missing, but not its parents, and mark it for writing."""
+        if self._folder is not None and not self._folder.exists():
+            try:
+                self._folder.mkdir(mode=0o700, exist_ok=True)
+                sync_directory_at(self._folder.parent)
+            except OSError as error:
+                raise StorageMisconfigured(f"{self.place}: {error.strerror}") from error
+        self._blobs.set_up()
+
+    def names(self) -> list[ObjectName]:
+        """List the objects.
+
+        Raises:
+            Misuse: they are of unrelated clusters.
+        """
+        names = list(filter(None, map(parse_name, self._blobs.names())))
+        if len(lineages := sorted({f"{name.lineage:016x}" for name in names})) > 1:
+            raise Misuse(
+                f"{self.place} has objects of several clusters, whose names begin with "
+                f"{' and '.join(lineages)}; move them to separate folders",
+                ErrorCode.WRONG_CLUSTER,
+            )
+        return names
+
+    def write(self, name: ObjectName, content: bytes | Entries) -> None:
+        """Store an object durably."""
+        body = zlib.compress(content if isinstance(content, bytes) else _entries.encode(content), 1)
+        if self._cipher is not None:
+            body = self._cipher.encode(body, str(name).encode())
+        data = _MAGIC + bytes((_VERSION, self._cipher is not None)) + body
+        self._blobs.write(str(name), [data + _digest(name, data)])
+
+    def read_entries(self, name: ObjectName) -> Entries:
+        """Return the content of an object that is not a part.
+
+        Raises:
+            Corruption: it is damaged or missing; the message names it.
+            Misuse: the key does not fit, or a newer version has written it.
+        """
+        return _entries.decode(self._read(name))
+
+    def read_snapshot(self, name: ObjectName) -> Iterator[bytes]:
+        """Yield the parts of a snapshot; errors as for `read_entries`."""
+        self._read(name)  # the time and revision in its name must be authentic
+        offset = 0
+        while offset < name.size_bytes:
+            yield (part := self._read(name.part(offset)))
+            offset += len(part)
+
+    def delete(self, names: Collection[ObjectName]) -> None:
+        """Delete objects: snapshots first, so that none remains without its parts or entries."""
+        for kinds in ((Kind.SNAPSHOT,), (Kind.PART, Kind.LOG)):
+            if texts := {str(name) for name in names if name.kind in kinds}:
+                self._blobs.delete_where(texts.__contains__)
+
+    def delete_drafts(self, before_unix_ms: int) -> None:
+        """Delete the unfinished files that killed writers have left in a folder."""
+        if self._folder is not None:
+            self._blobs.delete_where(_is_draft, before_unix_s=before_unix_ms / 1000)
+
+    def _read(self, name: ObjectName) -> bytes:
+        where = f"{self.place}/{name}"
+        try:
+            stored = self._blobs.read_unchecked(str(name))
+        except Undecodable:
+            raise Corruption(f"{where} is missing") from None
+        data, digest = stored[:-_DIGEST_BYTES], stored[-_DIGEST_BYTES:]
+        if digest != _digest(name, data):
+            raise Corruption(f"{where} is damaged")
+        version, is_encrypted, body = data[8], data[9], data[10:]
+        if version != _VERSION:
+            raise _misuse(f"{where} has format {version}; this version reads {_VERSION}")
+        if self._cipher is None:
+            if is_encrypted:
+                raise _misuse(f"{where} is encrypted; give --encryption-key-file")
+            return zlib.decompress(body)
+        if not is_encrypted:
+            raise _misuse(f"{where} is not encrypted; omit the key, or use a new folder")
+        try:
+            return zlib.decompress(self._cipher.decode(body, str(name).encode()))
+        except Undecodable:
+            raise _misuse(f"{where} was encrypted with another key") from None
+
+
+def _is_draft(text: str) -> bool:
+    name, _, suffix = text.rpartition(".")
+    return parse_name(name) is not None and re.fullmatch("[0-9a-f]{8}", suffix) is not None
+
+
+def _digest(name: ObjectName, data: bytes) -> bytes:
+    return hashlib.sha256(str(name).encode() + data).digest()
+
+
+def _misuse(text: str) -> Misuse:
+    return Misuse(text, ErrorCode.INVALID_OPTION)

@@ -1,0 +1,167 @@
+"""What a backup contains, as told by the names of its objects. No I/O.
+
+Objects never change and there is no index object, so a writer may die at any moment, and two
+writers only store some entries twice.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime, timedelta
+from enum import StrEnum
+
+import attrs
+
+EPOCH = datetime.fromtimestamp(0, UTC)
+_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|snap|part)")
+
+
+class Kind(StrEnum):
+    """The kinds of objects."""
+
+    LOG = "log"  #: entries; none if it only confirms that nothing was written until its time
+    PART = "part"  #: a piece of a snapshot
+    SNAPSHOT = "snap"  #: written after all parts, which it makes valid
+
+
+@attrs.frozen(order=True)
+class ObjectName:
+    """The name of an object; `str` gives its text.
+
+    Attributes:
+        lineage: the cluster id used by clients, the same in a whole backup.
+        cluster: differs after each restore; indexes count within it.
+        first: index of the first entry; for a snapshot the same as `last`.
+        last: index of the last entry.
+        unix_ms: no later entry was acknowledged before this time.
+        revision: that after the last entry; 0: unknown.
+        size_bytes: before compression; for a part, the size of the parts before it.
+        kind: its kind.
+    """
+
+    lineage: int
+    cluster: int
+    first: int
+    last: int
+    unix_ms: int
+    revision: int
+    size_bytes: int
+    kind: Kind
+
+    def __str__(self) -> str:
+        return (
+            f"{self.lineage:016x}-{self.cluster:016x}-{self.first:012}-{self.last:012}-"
+            f"{self.unix_ms}-{self.revision}-{self.size_bytes}.{self.kind}"
+        )
+
+    def part(self, offset: int) -> "ObjectName":
+        """Return the name of the part of this snapshot that begins at `offset`."""
+        return attrs.evolve(self, size_bytes=offset, kind=Kind.PART)
+
+
+def parse_name(text: str) -> ObjectName | None:
+    """Return the parsed name of an object; None for any other file."""
+    if (match := _NAME.fullmatch(text)) is None:
+        return None
+    first, last, unix_ms, revision, size_bytes = map(int, match.groups()[2:7])
+    lineage, cluster, kind = int(match[1], 16), int(match[2], 16), Kind(match[8])
+    return ObjectName(lineage, cluster, first, last, unix_ms, revision, size_bytes, kind)
+
+
+def time_text(unix_ms: int) -> str:
+    """Return a time as `--until` takes it."""
+    return (EPOCH + timedelta(milliseconds=unix_ms)).isoformat(timespec="milliseconds")
+
+
+@attrs.define
+class Span:
+    """A stretch without a gap, from a snapshot on: every point of it can be restored."""
+
+    snapshots: list[ObjectName]
+    end: ObjectName
+    """The object that reaches furthest."""
+    last_revision: int
+    """The highest that a name tells."""
+    logs: list[ObjectName] = attrs.Factory(list)
+    beyond_gap: ObjectName | None = None
+    """The next object of this cluster, if there is one."""
+
+    @property
+    def start(self) -> ObjectName:
+        """The first snapshot."""
+        return self.snapshots[0]
+
+    @property
+    def gap(self) -> str:
+        """A description of the gap after it; empty without one."""
+        if (beyond := self.beyond_gap) is None:
+            return ""
+        last = beyond.first - 1 if beyond.kind is Kind.LOG else beyond.last
+        return f"entries {self.end.last + 1} to {last} are missing between {self.end} and {beyond}"
+
+    def __str__(self) -> str:
+        return (
+            f"{time_text(self.start.unix_ms)} to {time_text(self.end.unix_ms)}, "
+            f"revisions {self.start.revision} to {self.last_revision}"
+        )
+
+    def extend(self, name: ObjectName) -> None:
+        """Add an object that follows or overlaps the end."""
+        (self.logs if name.kind is Kind.LOG else self.snapshots).append(name)
+        self.last_revision = max(self.last_revision, name.revision)
+        if (name.last, name.unix_ms) >= (self.end.last, self.end.unix_ms):
+            self.end = name
+
+
+def spans_of(names: Iterable[ObjectName]) -> list[Span]:
+    """Return what can be restored, ordered by the time at which it ends."""
+    by_cluster = defaultdict(list)
+    for name in sorted(names, key=_order):
+        if name.kind is not Kind.PART:
+            by_cluster[name.cluster].append(name)
+    spans = [span for own in by_cluster.values() for span in _spans_of_cluster(own)]
+    return sorted(spans, key=lambda span: span.end.unix_ms)
+
+
+def _index_before(name: ObjectName) -> int:
+    """Return the index that a span must have reached for this object to continue it."""
+    return name.first - 1 if name.kind is Kind.LOG else name.last
+
+
+def _order(name: ObjectName) -> tuple[int, bool, int, int]:
+    return _index_before(name), name.kind is Kind.LOG, name.last, name.unix_ms
+
+
+def _spans_of_cluster(names: list[ObjectName]) -> list[Span]:
+    spans: list[Span] = []
+    loose: list[ObjectName] = []  # these may still reach beyond the next snapshot
+    for name in names:
+        if spans and _index_before(name) <= spans[-1].end.last:
+            spans[-1].extend(name)
+            continue
+        if spans and spans[-1].beyond_gap is None:
+            spans[-1].beyond_gap = name
+        if name.kind is Kind.LOG:
+            loose.append(name)
+            continue
+        spans.append(Span([name], name, name.revision))
+        for log in loose:
+            if log.last > name.last:
+                spans[-1].extend(log)
+        loose.clear()
+    return spans
+
+
+def expired(names: list[ObjectName], cluster: int, since_unix_ms: int) -> Iterator[ObjectName]:
+    """Yield the objects that no restore to `since_unix_ms` or later needs.
+
+    The newest snapshot of `cluster`, which is being followed, never expires.
+    """
+    alive = {cluster, *(name.cluster for name in names if name.unix_ms >= since_unix_ms)}
+    old = (name for name in names if name.kind is Kind.SNAPSHOT and name.unix_ms <= since_unix_ms)
+    bases = {name.cluster: name for name in sorted(old)}
+    for name in names:
+        base = bases.get(name.cluster)
+        is_replaced = base is not None and name.last <= base.last and name.unix_ms < base.unix_ms
+        if is_replaced or name.cluster not in alive:
+            yield name

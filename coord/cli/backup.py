@@ -1,0 +1,220 @@
+"""`coord backup`: keep a continuous backup, check it, and copy keys out of it."""
+
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import attrs
+import click
+
+import coord
+from coord.backup import replay
+from coord.backup.catalog import Span, time_text
+from coord.backup.follower import Follower
+from coord.backup.prefix_copy import copy_prefix
+from coord.cli.arguments import BYTES, SECONDS
+from coord.cli.backup_source import (
+    key_option,
+    open_archive,
+    point_options,
+    point_text,
+    restore_point,
+)
+from coord.cli.connection import with_client
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import Corruption, MaybeDone, Unavailable
+from coord.node.server.logging import echo, make_log, report_to
+from coord.process.clock import SystemClock
+
+_RETRY_MS = 1_000
+_RETENTION_MS_MIN = 600_000
+
+
+@click.group(name="backup")
+def backup() -> None:
+    """Keep a continuous backup, which can be restored to any time or revision.
+
+    PLACE is a folder, or a URL such as s3://bucket/coord. To create a new cluster from it, use
+    `coord snapshot restore PLACE --until TIME`.
+
+    \b
+    Example:
+        coord backup follow backups --once
+        coord backup verify backups
+    """
+
+
+@backup.command(name="follow")
+@click.argument("place")
+@click.option(
+    "--interval", "interval_ms", type=SECONDS, default="5s", show_default=True,
+    help="Time between two copies of the new writes.",
+)  # fmt: skip
+@click.option(
+    "--retention", "retention_ms", type=SECONDS, default="7d", show_default=True,
+    help="How far back a restore must be possible, with a unit. Older objects are deleted.",
+)  # fmt: skip
+@click.option("--once", is_flag=True, help="Exit when everything written so far is saved.")
+@key_option
+@with_client
+def follow(
+    client: coord.Client,
+    place: str,
+    interval_ms: int,
+    retention_ms: int,
+    once: bool,
+    encryption_key_file: Path | None,
+) -> None:
+    """Save a snapshot and then every write to PLACE, until stopped.
+
+    The command continues where the backup ends, and waits out failures of the cluster and the
+    storage. It refuses the backup of another cluster. If there are users, it must run as root.
+
+    \b
+    Example:
+        coord backup follow backups --retention 14d --once
+    """
+    if retention_ms < _RETENTION_MS_MIN:  # "30" was hardly meant as seconds
+        raise click.UsageError("--retention: at least 10m; write days as in 30d")
+    archive = open_archive(place, encryption_key_file, may_be_new=True)
+    archive.set_up()
+    report = report_to(make_log("backup", "info", "console"), SystemClock())
+    click.get_current_context().call_on_close(echo.finish)
+    follower = Follower(client, archive, retention_ms, report)
+    if once:
+        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {archive.place}")
+        return
+    while True:
+        try:
+            follower.step()
+            time.sleep(interval_ms / 1000)
+        except (Unavailable, MaybeDone) as error:
+            report("backup interrupted", {"reason": str(error)})
+            time.sleep(max(interval_ms, _RETRY_MS) / 1000)
+
+
+@backup.command(name="status")
+@click.argument("place")
+@write_out()
+def status(place: str, form: Format) -> None:
+    """Print the times and revisions that PLACE covers, and its gaps.
+
+    Only the names of the objects are read, so neither a cluster nor the key is needed.
+
+    \b
+    Example:
+        coord backup status backups -w table
+    """
+    spans = replay.list_spans(open_archive(place, None))
+    _print_spans(spans, [span.gap for span in spans if span.gap], form)
+
+
+@backup.command(name="verify")
+@click.argument("place")
+@point_options
+@write_out()
+def verify(
+    place: str,
+    until: str | None,
+    revision: int | None,
+    encryption_key_file: Path | None,
+    form: Format,
+) -> None:
+    """Replay PLACE in memory, and name every gap and damaged object.
+
+    The exit code is 1 if there is any. With --until or --revision, only that point is checked, and
+    the hash of its keys is printed.
+
+    \b
+    Example:
+        coord backup verify backups
+    """
+    archive = open_archive(place, encryption_key_file)
+    if until is not None or revision is not None:
+        point = restore_point(archive, until, revision)
+        store, digest = point.store, replay.keys_hash(point.store).hex()
+        fields = {"revision": store.revision, "totalKey": store.key_count, "hash": digest}
+        _print(fields, f"{point_text(point)}: {store.key_count} keys, hash {digest}", form)
+        return
+    spans = replay.list_spans(archive)
+    faults = list(dict.fromkeys(replay.verify(archive, spans)))
+    _print_spans(spans, faults, form)
+    if faults:
+        raise Corruption(f"{archive.place} cannot be restored to every point")
+    if form is not Format.JSON:
+        click.echo("verified: no gap and no damage")
+
+
+@backup.command(name="copy")
+@click.argument("place")
+@click.option("--prefix", type=BYTES, required=True, help="Copy the keys that begin with this.")
+@point_options
+@click.option("--overwrite", is_flag=True, help="Also replace keys that exist in the cluster.")
+@click.option("--dry-run", is_flag=True, help="Only count the keys.")
+@write_out()
+@with_client
+def copy(
+    client: coord.Client,
+    place: str,
+    prefix: bytes,
+    until: str | None,
+    revision: int | None,
+    encryption_key_file: Path | None,
+    overwrite: bool,
+    dry_run: bool,
+    form: Format,
+) -> None:
+    """Copy the missing keys of a prefix from PLACE into the running cluster.
+
+    To undo a delete, choose a point before it with --until or --revision. The keys get new
+    revisions, and none is deleted. An interrupted copy can be repeated.
+
+    \b
+    Example:
+        coord backup copy backups --prefix config/ --dry-run
+    """
+    point = restore_point(open_archive(place, encryption_key_file), until, revision)
+    snapshot = point.store.snapshot()
+    copied = copy_prefix(snapshot, client, prefix, overwrite=overwrite, dry_run=dry_run)
+    if not any(attrs.astuple(copied)):
+        raise coord.NotDone(
+            f"{point_text(point)} has no key with this prefix; check it, or choose an earlier "
+            "point with --until or --revision"
+        )
+    text = (
+        f"{point_text(point)}: {copied.written} keys {'to copy' if dry_run else 'copied'}, "
+        f"{copied.existing} exist already, {copied.expired} left out because their lease has ended"
+    )
+    _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
+
+
+def _print(fields: Mapping[str, object], text: str, form: Format) -> None:
+    if form is Format.JSON:
+        print_json(fields)
+    elif form is Format.TABLE:
+        print_table(fields, [fields.values()])
+    else:
+        click.echo(text)
+
+
+def _print_spans(spans: Sequence[Span], faults: Sequence[str], form: Format) -> None:
+    rows = [
+        {
+            "from": time_text(span.start.unix_ms),
+            "until": time_text(span.end.unix_ms),
+            "firstRevision": span.start.revision,
+            "lastRevision": span.last_revision,
+            "snapshots": len(span.snapshots),
+        }
+        for span in spans
+    ]
+    if form is Format.JSON:
+        print_json({"spans": rows, "faults": faults})
+        return
+    if form is Format.TABLE:
+        columns = ("from", "until", "first revision", "last revision", "snapshots")
+        print_table(columns, (row.values() for row in rows))
+    else:
+        click.echo("\n".join(map(str, spans)))
+    for fault in faults:
+        click.echo(fault)

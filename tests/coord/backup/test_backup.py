@@ -1,0 +1,359 @@
+"""Continuous backups of a real node in virtual time."""
+
+import contextlib
+import json
+import random
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from coord.backup import follower, replay
+from coord.backup.archive import Archive, Entries
+from coord.backup.catalog import Kind, time_text
+from coord.backup.follower import Follower
+from coord.cli.connection import Connector
+from coord.cli.main import main
+from coord.diagnostics.cluster_facts import ClusterFacts
+from coord.diagnostics.cluster_findings import cluster_findings
+from coord.diagnostics.members import Member
+from coord.errors import Corruption, ErrorCode, Misuse, NotDone, Unavailable, error_from
+from coord.protocol import limits
+from coord.protocol import requests as op
+from coord.protocol.frames import ReadFrame
+from coord.simulation.cluster.harness import lone_node
+from coord.wal.spool import Spool
+
+GOLDEN = Path(__file__).parents[2] / "golden/backup-1.json"
+START_MS = 1_700_000_000_000
+DAY_MS = 86_400_000
+KEY = "ab" * 32
+
+
+class Cluster:
+    """One node, and the calls of a client that a backup makes."""
+
+    def __init__(self, **settings):
+        self.lone = lone_node.LoneNode(**settings)
+        self.unix_ms = START_MS
+        self.lone.node.parts.vitals.unix_ms = lambda: self.unix_ms
+        self.store = self.lone.node.parts.applying.store
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        pass
+
+    def write(self, *ops):
+        self.unix_ms += 1000
+        return checked(self.lone.write(*ops)[-1])
+
+    def read(self, request):
+        return checked(self.lone.ask(ReadFrame(1, False, (request,)))[-1].replies[0])
+
+    def put(self, key, value=b""):
+        return self.write(op.Put(key, value))
+
+    def txn(self, success):
+        return self.write(op.Txn((), tuple(success)))
+
+    def time_to_live(self, lease):
+        return self.read(op.LeaseTimeToLive(lease))
+
+    def status(self):
+        return self.read(op.Status())
+
+    def read_log(self, first=0, endpoint=None):
+        return self.read(op.ReadLog(first))
+
+    def snapshot_part(self, snapshot, part, endpoint):
+        return self.read(op.SnapshotNext(snapshot, part))
+
+    def follower(self, archive, retention_ms=7 * DAY_MS):
+        return Follower(self, archive, retention_ms, lambda event, fields: None)
+
+    def command(self, *args):
+        return CliRunner().invoke(main, list(map(str, args)), obj=Connector(lambda *_: self))
+
+    def is_restored(self, archive, revision):
+        store = replay.restore(archive, revision=revision).store
+        return replay.keys_hash(store) == self.read(op.HashState(revision)).digest
+
+
+def checked(reply):
+    if isinstance(reply, op.ErrorReply):
+        raise error_from(ErrorCode(reply.code), reply.detail)
+    return reply
+
+
+def faults(archive):
+    return list(replay.verify(archive, replay.list_spans(archive)))
+
+
+def objects(archive, kind):
+    return sorted(name for name in archive.names() if name.kind is kind)
+
+
+@pytest.fixture
+def archive(tmp_path):
+    made = Archive(str(tmp_path / "backup"))
+    made.set_up()
+    return made
+
+
+@pytest.fixture
+def cluster(archive):
+    """A cluster whose backup has a snapshot and three objects of entries."""
+    made = Cluster()
+    following = made.follower(archive)
+    for number in range(4):
+        made.put(b"key/%d" % number, b"secret")
+        following.step()
+    return made
+
+
+def test_every_revision_is_restored_although_writes_of_two_followers_fail(archive, monkeypatch):
+    monkeypatch.setattr(follower, "_SNAPSHOT_LOG_BYTES", 0)
+    monkeypatch.setattr(follower, "_PART_BYTES", 500)
+    monkeypatch.setattr(limits, "LOG_READ_BYTES", 200)
+    cluster, luck, write = Cluster(), random.Random(1), archive.write
+    followers = [cluster.follower(archive), cluster.follower(archive)]
+    followers[0].step()
+
+    def unreliable(name, content):
+        if (drawn := luck.random()) > 0.07:
+            write(name, content)
+        if drawn < 0.14:
+            raise Unavailable("stored or not")
+
+    archive.write = unreliable
+    for number in range(1, 31):
+        one, other = 2 * number, 2 * number + 1  # they expire in one entry
+        cluster.write(
+            *(op.LeaseGrant(100, lease) for lease in (one, other)),
+            *(op.Put(b"ready/%d" % luck.randrange(9), luck.randbytes(9)) for _ in range(3)),
+            op.Put(b"leased/%d" % number, lease=one),
+            op.Claim(b"ready/", b"taken/", other),
+            op.DeleteRange(b"ready/%d" % luck.randrange(9)),
+        )
+        cluster.lone.pass_ms(60)
+        with contextlib.suppress(Unavailable):
+            luck.choice(followers).step()
+    archive.write = write
+    last = followers[0].step().revision
+    assert last > 200
+    assert len(objects(archive, Kind.SNAPSHOT)) > 2
+    assert faults(archive) == []
+    assert all(cluster.is_restored(archive, revision) for revision in range(1, last + 1))
+
+
+def delete_during_an_outage(cluster, archive):
+    """Return the time of a delete of all keys, the position included, that has left the log."""
+    cluster.follower(archive).step()
+    cluster.lone.pass_ms(1100)
+    cluster.put(b"key", b"old")
+    cluster.put(b"key", b"last")
+    cluster.write(op.DeleteRange(b"\0", b"\0"))
+    deleted_ms = cluster.unix_ms
+    for _ in range(5):
+        cluster.put(b"filler", bytes(1000))
+    cluster.lone.node.backups.close()
+    return deleted_ms
+
+
+def test_a_delete_is_undone_to_the_millisecond_although_the_follower_was_down(archive, tmp_path):
+    cluster = Cluster(log_bytes_in_memory=1500)
+    use, folder = cluster.lone.node.backups.use, tmp_path / "spool"
+    use(Spool(folder, 1, pytest.fail))
+    deleted_ms = delete_during_an_outage(cluster, archive)
+    use(spool := Spool(folder, 1, pytest.fail))
+    for _ in range(2):
+        cluster.follower(archive).step()
+    found = [
+        replay.restore(archive, until_unix_ms=deleted_ms - before_ms).store.current(b"key")
+        for before_ms in (1001, 1000, 1, 0)
+    ]
+    assert [kv and kv.value for kv in found] == [b"old", b"last", b"last", None]
+    cluster.lone.pass_ms(1100)
+    spool.close()
+    assert list(folder.iterdir()) == []
+
+
+@pytest.mark.parametrize("fault", ["full", "damaged"])
+def test_entries_that_no_member_has_are_a_named_gap(archive, tmp_path, fault):
+    cluster, errors = Cluster(log_bytes_in_memory=1500), []
+    use, folder = cluster.lone.node.backups.use, tmp_path / "spool"
+    use(Spool(folder, 1, errors.append, 0 if fault == "full" else limits.MIB))
+    deleted_ms = delete_during_an_outage(cluster, archive)
+    for file in folder.glob("*"):
+        file.write_bytes(file.read_bytes().replace(b"last", b"lost"))
+    use(Spool(folder, 1, errors.append))
+    assert cluster.is_restored(archive, cluster.follower(archive).step().revision)
+    assert f"is {fault}" in errors[0]
+    (gap,) = faults(archive)
+    with pytest.raises(NotDone, match=gap):
+        replay.restore(archive, until_unix_ms=deleted_ms - 1)
+
+
+def test_a_missing_object_is_refused_and_fetched_again(cluster, archive):
+    before, lost, after = objects(archive, Kind.LOG)
+    archive.delete([lost])
+    with pytest.raises(Corruption, match=f"missing between {before} and {after}"):
+        replay.restore(archive)
+    assert cluster.is_restored(archive, before.revision)
+    cluster.follower(archive).step()
+    assert faults(archive) == []
+
+
+@pytest.mark.parametrize("kind", Kind)
+@pytest.mark.parametrize("damage", [lambda data: b"", lambda data: data[:12] + b"?" + data[13:]])
+def test_a_damaged_object_is_refused_by_name(cluster, archive, kind, damage):
+    file = Path(archive.place, str(objects(archive, kind)[-1]))
+    file.write_bytes(damage(file.read_bytes()))
+    with pytest.raises(Corruption, match=f"{file.name} is damaged"):
+        replay.restore(archive)
+    result = cluster.command("backup", "verify", archive.place, "-w", "json")
+    assert (result.exit_code, json.loads(result.stdout)["faults"]) == (1, [f"{file} is damaged"])
+
+
+def test_verify_compares_the_entries_with_the_next_snapshot(cluster, archive):
+    cluster.unix_ms += DAY_MS
+    cluster.follower(archive).step()
+    name = objects(archive, Kind.LOG)[1]
+    (payload,) = archive.read_entries(name).payloads
+    archive.write(name, Entries(1, (payload.replace(b"secret", b"public"),)))
+    (fault,) = faults(archive)
+    assert "differs from the result" in fault
+
+
+@pytest.mark.parametrize(
+    "point", [{"revision": 1}, {"revision": 99}, {"until_unix_ms": START_MS + DAY_MS}]
+)
+def test_a_point_outside_is_refused(cluster, archive, point):
+    with pytest.raises(NotDone, match="revisions 2 to 6"):
+        replay.restore(archive, **point)
+
+
+def test_the_time_of_an_entry_is_never_guessed(cluster, archive):
+    now_ms, cluster.unix_ms = cluster.unix_ms, 0  # as a leader of 0.3.0
+    cluster.lone.write(op.DeleteRange(b"key/0"))
+    cluster.unix_ms = now_ms + 2000
+    cluster.follower(archive).step()
+    with pytest.raises(NotDone, match="without a time"):
+        replay.restore(archive, until_unix_ms=now_ms + 1000)
+
+
+def test_retention_keeps_the_whole_period_and_other_files(cluster, archive):
+    notes = Path(archive.place, "notes.snap")
+    notes.touch()
+    following = cluster.follower(archive, 2 * DAY_MS)
+    for _ in range(12):
+        cluster.unix_ms += DAY_MS // 2
+        following.step()
+    (span,) = replay.list_spans(archive)
+    assert 2 * DAY_MS <= cluster.unix_ms - span.start.unix_ms <= 3.1 * DAY_MS
+    assert min(name.unix_ms for name in archive.names()) == span.start.unix_ms
+    assert (faults(archive), notes.exists()) == ([], True)
+
+
+def test_another_cluster_or_one_that_was_set_back_is_refused(cluster, archive):
+    before = set(archive.names())
+    with pytest.raises(Misuse, match="is the backup of cluster"):
+        Cluster(lineage=99).follower(archive).step()
+    with pytest.raises(Misuse, match="set back"):
+        Cluster().follower(archive).step()
+    assert set(archive.names()) == before
+
+
+def test_a_time_at_which_a_restored_copy_ran_too_is_ambiguous(cluster, archive, monkeypatch):
+    lineage = lone_node.CLUSTER
+    monkeypatch.setattr(lone_node, "CLUSTER", lineage + 1)
+    copy = Cluster(lineage=lineage)
+    copy.unix_ms = START_MS + 3000
+    copy.follower(archive).step()
+    with pytest.raises(Misuse, match="several clusters"):
+        replay.restore(archive, until_unix_ms=START_MS + 3000)
+
+
+def test_copy_brings_back_what_is_missing(cluster, archive):
+    cluster.write(
+        *(op.LeaseGrant(60_000, lease) for lease in (1, 2)),
+        op.Put(b"key/alive", lease=1),
+        op.Put(b"key/ended", lease=2),
+        *(op.Put(b"key/large/%d" % number, bytes(limits.VALUE_BYTES_MAX)) for number in range(2)),
+        *(op.Put(b"key/ready/%03d" % number) for number in range(300)),
+        op.Claim(b"key/ready/", b"key/taken/", 1),
+        op.Put(b"other"),
+    )
+    copy = ("backup", "copy", archive.place, "--until", time_text(cluster.unix_ms), "-wjson")
+    cluster.write(op.DeleteRange(b"key/", b"\0"), op.LeaseRevoke(2), op.Put(b"key/0", b"new"))
+    assert cluster.command("backup", "follow", archive.place, "--once").exit_code == 0
+
+    def counts(*options):
+        found = json.loads(cluster.command(*copy, "--prefix=key/", *options).stdout)
+        return found["written"], found["existing"], found["expired"]
+
+    assert [counts("--dry-run"), counts(), counts()] == [(306, 1, 1), (306, 1, 1), (0, 307, 1)]
+    get = cluster.store.current
+    assert (get(b"key/0").value, get(b"key/alive").lease, get(b"key/ready/000").lease) == (
+        b"new",
+        1,
+        0,
+    )
+    assert get(b"other") is get(b"key/taken/000") is None
+    counts("--overwrite")
+    assert get(b"key/0").value == b"secret"
+    assert "no key with this prefix" in cluster.command(*copy, "--prefix=kye/").stderr
+
+
+def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
+    cluster, archive, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("coord.cli.snapshot.unix_ms", lambda: 0)
+    restore = ("snapshot", "restore", archive.place, "--revision=3", "--data-dir", tmp_path / "n1")
+    restore += ("--name=n1", "--initial-cluster=n1=tcp://127.0.0.1:7411")
+    assert "could repeat" in cluster.command(*restore, "--bump-revision=1").stderr
+    assert "starts at revision 1000000006 or above" in cluster.command(*restore).stdout
+
+
+def test_doctor_knows_the_age(cluster):
+    def findings():
+        members = [Member.of("tcp://h:1", cluster.status())]
+        return [f.text for f in cluster_findings(members, ClusterFacts()) if f.about == "backup"]
+
+    cluster.put(b"coord-backup/foreign", b"\xff")
+    cluster.lone.pass_ms(1100)
+    assert findings() == []
+    cluster.unix_ms += 600_000
+    assert "is 10" in findings()[0]
+
+
+@pytest.mark.parametrize(
+    "saved", [b"\xab" * 32, f"{KEY}\r\n".encode("utf-16"), f"{KEY}\n".encode()]
+)
+def test_an_encrypted_backup_needs_its_key(archive, tmp_path, saved):
+    cluster, file = Cluster(), tmp_path / "key"
+    file.write_bytes(saved)
+    cluster.command("backup", "follow", archive.place, "--once", "--encryption-key-file", file)
+    assert faults(Archive(archive.place, KEY)) == []
+    for key, cause in ((None, "is encrypted"), ("cd" * 32, "another key")):
+        with pytest.raises(Misuse, match=cause):
+            cluster.follower(Archive(archive.place, key)).step()
+
+
+@pytest.mark.parametrize(("form", "key"), [("plain", None), ("encrypted", KEY)])
+def test_format_1_is_restored(tmp_path, form, key):
+    for name, data in json.loads(GOLDEN.read_text())[form].items():
+        (tmp_path / name).write_bytes(bytes.fromhex(data))
+    archive = Archive(str(tmp_path), key)
+    assert faults(archive) == []
+    store = replay.restore(archive, until_unix_ms=START_MS + 3999).store
+    assert (store.revision, store.current(b"key").value) == (4, b"second")
+    assert replay.restore(archive).store.current(b"key") is None
+
+
+def test_a_spool_of_format_1_is_read_only_by_its_cluster(tmp_path):
+    (tmp_path / "7-5-6").write_bytes(bytes.fromhex(json.loads(GOLDEN.read_text())["spool"]))
+    assert [entry.payload for entry in Spool(tmp_path, 7, pytest.fail).read(6)] == [b"six"]
+    assert Spool(tmp_path, 8, pytest.fail).read(6) == []
