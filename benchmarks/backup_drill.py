@@ -27,7 +27,7 @@ from coord.backup.archive import Archive
 from coord.testing.local_cluster import LocalProcesses, free_base_port, started_cluster
 
 # Frequent snapshots, so that a restarted member has older entries only in its spool.
-NODE_OPTIONS = ("--restart", "--history-revisions=0", "--snapshot-log-bytes=65536")
+NODE_OPTIONS = ("--restart", "--history-revisions=0", "--snapshot-log-bytes=1048576")
 ROUNDS = 3
 TIMEOUT_S = 60
 
@@ -88,7 +88,7 @@ async def write(client: coord.aio.Client, luck: random.Random) -> None:
     for _ in range(6):
         lease = (await client.grant(ttl=2)).lease
         keys = [f"ready/{luck.randrange(200)}" for _ in range(20)]
-        await asyncio.gather(*(client.put(key, luck.randbytes(300)) for key in keys))
+        await asyncio.gather(*(client.put(key, luck.randbytes(30) * 200) for key in keys))
         with contextlib.suppress(coord.Refused):  # the lease has ended
             await client.claim("ready/", "taken/", lease, limit=3)
         await client.delete(f"ready/{luck.randrange(20)}", prefix=True)

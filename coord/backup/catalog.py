@@ -84,7 +84,7 @@ class Span:
     """The highest that a name tells."""
     logs: list[ObjectName] = attrs.Factory(list)
     beyond_gap: ObjectName | None = None
-    """The next object of this cluster, if there is one."""
+    """The next object of this cluster, or one of a later cluster that has no snapshot."""
 
     @property
     def start(self) -> ObjectName:
@@ -96,7 +96,9 @@ class Span:
         """A description of the gap after it; empty without one."""
         if (beyond := self.beyond_gap) is None:
             return ""
-        last = beyond.first - 1 if beyond.kind is Kind.LOG else beyond.last
+        if beyond.cluster != self.end.cluster:
+            return f"the snapshot before {beyond} is missing"
+        last = _index_before(beyond)
         return f"entries {self.end.last + 1} to {last} are missing between {self.end} and {beyond}"
 
     def __str__(self) -> str:
@@ -120,7 +122,11 @@ def spans_of(names: Iterable[ObjectName]) -> list[Span]:
         if name.kind is not Kind.PART:
             by_cluster[name.cluster].append(name)
     spans = [span for own in by_cluster.values() for span in _spans_of_cluster(own)]
-    return sorted(spans, key=lambda span: span.end.unix_ms)
+    spans.sort(key=lambda span: span.end.unix_ms)
+    for cluster in by_cluster.keys() - {span.end.cluster for span in spans}:
+        if spans and by_cluster[cluster][-1].unix_ms > spans[-1].end.unix_ms:
+            spans[-1].beyond_gap = by_cluster[cluster][0]
+    return spans
 
 
 def _index_before(name: ObjectName) -> int:

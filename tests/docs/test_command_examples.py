@@ -239,6 +239,12 @@ def test_on_keys(line, member, shell):
     shell(line, job=shell("lease grant 30").split()[1])
 
 
+@examples("backup")
+def test_on_a_continuous_backup(line, member, shell):
+    shell("put config/colour blue", "backup follow backups --once")
+    shell(line)
+
+
 @examples("member|transfer-leader")
 def test_on_members(line, shell, tmp_path, monkeypatch):
     with started_fleet(tmp_path, "n1", "n2", "n3") as fleet:

@@ -22,6 +22,7 @@ from tests.docs.stubs import steps
 
 pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
+    r"^docs/backup.md": "its times and folders are examples; tests/coord/backup runs the commands",
     r"^docs/operations.md": "tests/integration/test_operations.py runs its scripts",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",

@@ -82,6 +82,8 @@ OUTAGES = {
         "CertificateExpires CertificateExpiresNow",
     ),
     "backup too old": ({"backup": dict.fromkeys(BACKUP, -2 * DAY_S)}, "BackupTooOld"),
+    "follower stopped": ({"followed": -60}, "BackupTooOld"),
+    "follower catches up": ({"followed": "0x11 720+60x8"}, ""),
     "jobs wait": (steward(coord_queue_oldest_ready_seconds=700), "JobsWaitLong"),
     "schedule late": (steward(coord_schedules_late=1), "SchedulesLate"),
     "schedule skips": (steward(coord_schedule_skipped_in_a_row=2), "ScheduleSkips"),
@@ -107,16 +109,18 @@ OUTAGES = {
 # Only the chart's rules know what should exist.
 ABSENCES = {
     "no pods": ({"member": {}, "steward": {}}, "Down JobsUncounted"),
+    "follower never ran": ({"followed": "_x20"}, "BackupTooOld"),
     "never a backup": ({"backup": {"kube_cronjob_created": -2 * DAY_S}}, "BackupTooOld"),
     "first backup not yet due": ({"backup": {"kube_cronjob_created": 0}}, ""),
     "backups not scraped": ({"backup": {}}, "BackupTooOld"),
 }
 
 
-def series(label, name, member=MEMBER, steward=STEWARD, backup=BACKUP, dead=0):
+def series(label, name, member=MEMBER, steward=STEWARD, backup=BACKUP, dead=0, followed="0+60x20"):
     targets = {f'job="coord",instance="{name}-{number}"': member for number in range(3)}
     targets |= {'job="coord-workers"': steward, f'cronjob="{name}-coord-backup"': backup}
     targets['queue="mail",state="dead"'] = {"coord_jobs": dead}
+    targets['kind="continuous"'] = {"coord_backup_timestamp_seconds": followed}
     return [
         {
             "series": f'{metric}{{namespace="coord",{label}="{name}",{target}}}',
@@ -161,7 +165,7 @@ def test_outages_of_several_clusters(tmp_path):
 
 @needs_helm
 def test_outages_of_several_releases(tmp_path):
-    values = {"monitoring": ON, "backup": {"schedule": "@daily", "claim": "a"}}
+    values = {"monitoring": ON, "backup": {"schedule": "@daily", "claim": "a", "continuous": ON}}
     rules = json.dumps(only("PrometheusRule", rendered(values, "shop"))["spec"]["groups"])
     outages = OUTAGES | ABSENCES
     groups = [

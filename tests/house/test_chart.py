@@ -49,6 +49,11 @@ VALUES = {
         "backup": {"schedule": "@daily", "upload": FOREIGN},
         "restore": {"from": "a.snap", "download": FOREIGN},
     },
+    "continuous": {
+        "users": USERS,
+        "backup": {"claim": "a", "continuous": ON | {"keySecret": "b"}},
+        "restore": {"from": "continuous", "until": "2026-03-01T14:02:59Z"},
+    },
     "default": {},
     "alone": {"members": {"replicas": 1, "initial": 1}, "console": {"enabled": False}},
     "secured": {"tls": ON, "users": USERS, "gateway": ON, **SCALED, **PROMETHEUS},
@@ -182,6 +187,9 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
         ({"tls": ON | {"serverSecret": "a"}}, "they share an authority"),
         ({"users": ON}, "name your own users.secret"),
         ({"backup": {"schedule": "@daily"}}, "a place for the files"),
+        ({"backup": {"continuous": ON}}, "needs a place"),
+        ({"backup": {"continuous": {"url": "s3://a"}}}, "set backup.continuous.enabled"),
+        ({"restore": {"from": "survivor", "revision": "5"}}, "need restore.from=continuous"),
         ({"restore": {"from": "a.snap"}}, "needs backup.claim or restore.download"),
         ({"console": {"ingress": {"host": "jobs.test"}}}, "every visitor"),
         ({"networkPolicy": {"clients": [{"podSelector": {"matchLabel": {}}}]}}, "matchLabel"),
@@ -321,6 +329,25 @@ def test_an_application_with_its_own_name_user_and_codecs():
     assert named["console"]["image"] == "shop:1"
     assert "--app=shop:app" in named["console"]["args"]
     assert 'queue=~"a|b"' in str(only("ScaledObject", objects))
+
+
+@needs_helm
+def test_a_restore_opens_the_continuous_backup_as_the_follower_does():
+    access = {"url": "s3://a/b", "keySecret": "c", "envFrom": [{"secretRef": {"name": "d"}}]}
+    values = {
+        "backup": {"continuous": ON | access | {"image": {"tag": "s3"}}},
+        "restore": {"from": "continuous", "revision": "1800000000000001"},
+        "steward": {"enabled": False},
+        "console": {"enabled": False},
+    }
+    objects = rendered(values)
+    assert only("Deployment", objects)["spec"]["replicas"] == 0
+    for kind, option in (("Deployment", "--retention=7d"), ("Job", "--revision=1800000000000001")):
+        (container,) = only(kind, objects)["spec"]["template"]["spec"]["containers"]
+        key = "--encryption-key-file=/etc/coord/backup/key"
+        assert container["args"][:3] == ["s3://a/b", key, option]
+        assert (container["envFrom"], container["image"][-3:]) == (access["envFrom"], ":s3")
+        assert "/etc/coord/backup" in [each["mountPath"] for each in container["volumeMounts"]]
 
 
 def run_script(name, coord, **variables):

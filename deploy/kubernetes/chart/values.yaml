@@ -152,12 +152,23 @@ backup:
   keep: 48  # files in that claim
   upload: {}  # a container that copies /backups to an object store
   maxAgeHours: 25  # for the alert
+  # Saves every write, for a restore to any time.
+  continuous:
+    enabled: false
+    url: ""  # such as s3://bucket/coord; default: a folder in the claim
+    retention: 7d
+    interval: 5s
+    keySecret: ""  # a secret whose entry `key` encrypts the backup
+    envFrom: []  # credentials for the URL
+    image: {}  # one with the package for the URL, such as s3fs
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
 # While `from` is set, all members are stopped, and a job restores the volume of one.
 restore:
-  from: ""  # a file in /backups, or "survivor" for what that volume has
+  from: ""  # a file in /backups, "continuous", or "survivor" for what that volume has
+  until: ""  # for "continuous": a time such as 2026-03-01T14:02:59Z
+  revision: ""  # or a revision, as a string
   member: 0
   download: {}  # a container that fetches $(FILE) into /backups; default: the file is in backup.claim
 

@@ -138,6 +138,7 @@ def test_every_revision_is_restored_although_writes_of_two_followers_fail(archiv
             op.DeleteRange(b"ready/%d" % luck.randrange(9)),
         )
         cluster.lone.pass_ms(60)
+        cluster.lone.clock.advance(limits.SNAPSHOT_FETCH_IDLE_MS)  # ends abandoned fetches
         with contextlib.suppress(Unavailable):
             luck.choice(followers).step()
     archive.write = write
@@ -266,7 +267,7 @@ def test_another_cluster_or_one_that_was_set_back_is_refused(cluster, archive):
     assert set(archive.names()) == before
 
 
-def test_a_time_at_which_a_restored_copy_ran_too_is_ambiguous(cluster, archive, monkeypatch):
+def test_a_restored_cluster_is_never_mistaken_for_the_old_one(cluster, archive, monkeypatch):
     lineage = lone_node.CLUSTER
     monkeypatch.setattr(lone_node, "CLUSTER", lineage + 1)
     copy = Cluster(lineage=lineage)
@@ -274,6 +275,11 @@ def test_a_time_at_which_a_restored_copy_ran_too_is_ambiguous(cluster, archive, 
     copy.follower(archive).step()
     with pytest.raises(Misuse, match="several clusters"):
         replay.restore(archive, until_unix_ms=START_MS + 3000)
+    copy.unix_ms += 60_000
+    copy.follower(archive).step()
+    archive.delete(objects(archive, Kind.SNAPSHOT)[1:])
+    with pytest.raises(Corruption, match=r"the snapshot before \S+ is missing"):
+        replay.restore(archive)
 
 
 def test_copy_brings_back_what_is_missing(cluster, archive):

@@ -64,9 +64,11 @@ groups:
         annotations:
           summary: "The {{ $labels.port }} {{ $labels.kind }} of {{ $labels.instance }} expires within 2 days"
 
-      # The metric comes from coord-backup.service, through the node exporter.
+      # Members report continuous backups; coord-backup.service reports through the node exporter.
       - alert: CoordBackupTooOld
-        expr: time() - max by (cluster) (coord_backup_timestamp_seconds) > 3 * 3600
+        expr: >-
+          time() - max by (cluster) (coord_backup_timestamp_seconds{kind!="continuous"}) > 3 * 3600
+          or time() - max by (cluster) (coord_backup_timestamp_seconds{kind="continuous"}) > 300
         for: 10m
         labels: {severity: warning}
         annotations:

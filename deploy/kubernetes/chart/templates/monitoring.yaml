@@ -39,6 +39,11 @@ spec:
   {{- $last := printf "max(kube_cronjob_status_last_successful_time%s) or max(kube_cronjob_created%s)" $job $job }}
   {{- $_ := set $better "CoordBackupTooOld" (printf "time() - (%s) > %d * 3600 or absent(%s)" $last (default 25 .Values.backup.maxAgeHours | int) $last) }}
   {{- end }}
+  {{- if ((.Values.backup).continuous).enabled }}
+  {{- $age := `time() - max(coord_backup_timestamp_seconds{kind="continuous"})` }}
+  {{- $causes := list $better.CoordBackupTooOld (printf "%s > 300 or absent(%s)" $age $age) }}
+  {{- $_ := set $better "CoordBackupTooOld" (compact $causes | join " or ") }}
+  {{- end }}
   {{- /* Each release has rules for its own series. */}}
   {{- $scoped := printf "${1}${2}{namespace=%q,release=%q,${4}}" .Release.Namespace .Release.Name }}
   {{- $alerts := .Files.Get "files/coord-alerts.yml" | fromYaml }}

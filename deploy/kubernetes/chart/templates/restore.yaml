@@ -12,12 +12,24 @@
 {{- $restore := .Values.restore }}
 {{- $backup := default dict .Values.backup }}
 {{- $member := include "coord.restoredMember" . }}
-{{- $isFile := ne $restore.from "survivor" }}
+{{- $isContinuous := eq $restore.from "continuous" }}
+{{- $isFile := not (has $restore.from (list "survivor" "continuous")) }}
+{{- if and (or $restore.until $restore.revision) (not $isContinuous) }}
+{{- fail "restore.until and restore.revision need restore.from=continuous" }}
+{{- end }}
+{{- if and $restore.until $restore.revision }}
+{{- fail "set restore.until or restore.revision, not both" }}
+{{- end }}
 {{- if and $isFile (not (or $restore.download $backup.claim)) }}
 {{- fail "restore.from names a file, which needs backup.claim or restore.download" }}
 {{- end }}
 {{- /* It runs where a member can, with the backup's access to the object store. */}}
-{{- $settings := merge (pick .Values.members "resources" "nodeSelector" "tolerations" "affinity") (pick $backup "serviceAccountName" "podLabels" "podAnnotations" "volumes") -}}
+{{- $settings := merge (pick .Values.members "resources" "nodeSelector" "tolerations" "affinity") (pick $backup "serviceAccountName" "podLabels" "podAnnotations" "volumes") }}
+{{- $isInClaim := and $isFile (not $restore.download) }}
+{{- if $isContinuous }}
+{{- $settings = merge (include "coord.backupAccess" . | fromJson) $settings }}
+{{- $isInClaim = not ($backup.continuous).url }}
+{{- end -}}
 metadata:
   {{- include "coord.podMetadata" (list $ "restore" $settings) | nindent 2 }}
 spec:
@@ -34,11 +46,19 @@ spec:
       args:
         {{- if $isFile }}
         - {{ trimPrefix "/backups/" $restore.from | printf "/backups/%s" | quote }}
-        {{- if .Values.users.enabled }}
-        - --new-root-password-file=/etc/coord/password/root
+        {{- else if $isContinuous }}
+        {{- include "coord.backupArguments" . | nindent 8 }}
+        {{- with $restore.until }}
+        - {{ print "--until=" . | quote }}
+        {{- end }}
+        {{- with $restore.revision }}
+        - --revision={{ . }}
         {{- end }}
         {{- else }}
         - data
+        {{- end }}
+        {{- if and .Values.users.enabled (or $isFile $isContinuous) }}
+        - --new-root-password-file=/etc/coord/password/root
         {{- end }}
         - --majority-lost
         - --name={{ $member }}
@@ -46,13 +66,16 @@ spec:
         - --cluster-token={{ include "coord.fullname" . }}.{{ .Release.Namespace }}
       env:
         - {name: VOLUME, value: /var/lib/coord}
+      {{- with $settings.envFrom }}
+      envFrom: {{ toJson . }}
+      {{- end }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/coord}
         - {name: backups, mountPath: /backups}
         {{- include "coord.mounts" (list $ $settings "root") | nindent 8 }}
   volumes:
     - {name: data, persistentVolumeClaim: {claimName: data-{{ $member }}}}
-    - {{ include "coord.backupVolume" (and $isFile (not $restore.download) $backup.claim) }}
+    - {{ include "coord.backupVolume" (and $isInClaim $backup.claim) }}
     {{- include "coord.volumes" (list $ $settings "root") | nindent 4 }}
 {{- end }}
 
