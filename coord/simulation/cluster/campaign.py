@@ -34,12 +34,13 @@ from coord.simulation.cluster.overload import (
 )
 from coord.simulation.cluster.restores import RestoreWorld, draw_restore_run
 from coord.simulation.cluster.schedule import Schedule, Trace
-from coord.simulation.cluster.short_runs import draw_founders_run, draw_short_run
+from coord.simulation.cluster.short_runs import draw_disks_run, draw_founders_run, draw_short_run
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 
 KINDS = {
-    "short": 85,
+    "short": 73,
+    "disks": 12,
     "ranges": 5,
     "restore": 3,
     "backlog": 2,
@@ -53,6 +54,7 @@ KINDS = {
 MIXED = "mixed"
 _DRAWS = {
     "short": draw_short_run,
+    "disks": draw_disks_run,
     "ranges": draw_ranges_run,
     "backlog": draw_backlog_run,
     "transfer": draw_transfer_run,
@@ -111,6 +113,7 @@ SOMETIMES = (
     "iterations with history on disk",
     "iterations with keys on disk",
     "damaged parts found",
+    "snapshots not saved",
     "slow links",
     "restores",
     "computing time in ms",
@@ -260,6 +263,7 @@ def count(world: World) -> dict[str, int]:
         "iterations with history on disk": packing["iterations with history on disk"],
         "iterations with keys on disk": packing["iterations with keys on disk"],
         "damaged parts found": sum(host.damaged_parts_found for host in world.hosts),
+        "snapshots not saved": sum(host.failed_snapshots for host in world.hosts),
         "slow links": struck["SlowLink"],
         "restores": world.counts["restores"],
         "losses of all initial disks": world.losses.last_founders,

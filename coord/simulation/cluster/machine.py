@@ -22,7 +22,7 @@ _CRASH_IN_RECOVERY = 0.15
 _TAKING_CALLS = 8
 _JOINING_CALLS = 6
 _OPENING_CALLS = 30
-_ROOM_BYTES = 12_000  # free space on a full disk
+_ROOM_BYTES = (1_000, 12_000)  # the most free space on a full disk
 
 
 class HastyStorage(SimulatedStorage):
@@ -153,7 +153,7 @@ class WalMachine:
         disk.capacity_bytes = CAPACITY_BYTES
         if full:
             used = CAPACITY_BYTES - disk.free_bytes()
-            disk.capacity_bytes = used + self._luck.randint(0, _ROOM_BYTES)
+            disk.capacity_bytes = used + self._luck.randint(0, self._luck.choice(_ROOM_BYTES))
 
     def calm(self) -> None:
         """See Machine."""

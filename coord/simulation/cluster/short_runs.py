@@ -31,6 +31,8 @@ _WEIGHTS = {
     "slow_disks": 2, "full_disks": 2, "power_losses": 2, "wipes": 3, "changes": 4, "damages": 2,
     "slow_links": 2,
 }  # fmt: skip
+_DISK_FAULTS = ("damages", "full_disks", "crashes", "power_losses", "partitions")
+_FILLED_MS = 500.0  # from the election until there are part files
 _BURST_LEAD_MS = 20.0
 _DURATIONS = ("last_ms", "down_ms", "running_ms", "sync_ms")
 
@@ -51,6 +53,19 @@ def draw_short_run(luck: Random) -> Run:
         old = luck.sample(range(1, nodes + 1), luck.randint(1, 2))
         swarm = attrs.evolve(swarm, old_machines=tuple(old))
     return with_faults(luck, swarm, luck.choices(kinds, k=luck.randint(2, 6)))
+
+
+def draw_disks_run(luck: Random) -> Run:
+    """Draw a cluster that saves snapshots all the time, on disks that get damaged and full."""
+    swarm = draw_short_swarm(luck, 3)
+    swarm = attrs.evolve(
+        swarm, fault_ms=swarm.fault_ms + _FILLED_MS, snapshot_log_bytes=luck.choice((512, 2_048)),
+        log_bytes_in_memory=1_024, history_revisions=luck.choice((12, 200, 200)), think_ms=40.0,
+        keys=8, loss=swarm.loss / 4, requests=swarm.requests | Requests.REGISTERS | Requests.LISTS,
+    )  # fmt: skip
+    kinds = ["damages", "full_disks", *luck.choices(_DISK_FAULTS, k=luck.randint(1, 4))]
+    luck.shuffle(kinds)
+    return with_faults(luck, swarm, kinds, ELECTED_MS + _FILLED_MS)
 
 
 def draw_founders_run(luck: Random) -> Run:
