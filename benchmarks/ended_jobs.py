@@ -176,11 +176,12 @@ def describe(fleet: NodeFleet, client: coord.Client, name: str) -> None:
         for (at, _), (to, event) in pairwise(times)
         if event == "saved"
     ]
-    sizes = [file.stat().st_size for file in fleet.machines[name].folder.glob("*.snap")]
+    folder = fleet.machines[name].folder
+    sizes = [file.stat().st_size for file in (*folder.glob("*.snap"), *folder.glob("parts-*"))]
     click.echo(
         f"  {name}: {status.keys:,} keys, {resident_bytes(pid_of(fleet, name)) / MIB:,.0f} MiB,"
         f" longest pause {status.longest_turn_ms:.0f} ms,"
-        f" snapshots of {max(sizes, default=0) / MIB:,.0f} MiB in {took_s[-6:]} s"
+        f" snapshots of {sum(sizes) / MIB:,.0f} MiB in {took_s[-6:]} s"
     )
 
 

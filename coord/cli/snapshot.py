@@ -234,7 +234,8 @@ def restore(
         if not majority_lost and (offline.voters or not salvage):
             check_alone(offline, file)
         store = offline.store
-        pieces, revision, index = store.snapshot(), int(store.revision), offline.last_index
+        pieces = store.snapshot(has_history=False)
+        revision, index = int(store.revision), offline.last_index
         lineage = offline.lineage if offline.token in ("", cluster_token) else 0
     # Files of version 0.1.0 do not contain the cluster id; it is derived from names and token.
     lineage = lineage or config.cluster

@@ -8,6 +8,7 @@ import click
 
 from coord.cli.output import Format, print_json, print_table
 from coord.errors import Corruption, ErrorCode, Misuse
+from coord.protocol.parts import DamagedPart
 
 if TYPE_CHECKING:
     from coord.node.data_folder.offline import OfflineMember
@@ -25,7 +26,7 @@ def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
 
     try:
         return salvage_offline(folder) if salvage else read_offline(folder)
-    except Corruption as error:
+    except (Corruption, DamagedPart) as error:
         helps = "" if salvage else "; `coord snapshot restore --salvage` takes what is readable"
         raise Corruption(f"{folder}: {error}{helps}") from error
 

@@ -8,7 +8,7 @@ Every operation that can be decoded has a deterministic reply, even if the propo
 check it first (checks.py), so that members of different versions agree.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
 from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby, takewhile
@@ -536,33 +536,34 @@ class Store:
             return archive.event(archive.change(revision, place), history.compact_revision)
         return history.event(revision, place)
 
-    def snapshot(self, chunk_bytes: int = CHUNK_BYTES, *, is_packed: bool = False) -> Snapshot:
+    def snapshot(
+        self, chunk_bytes: int = CHUNK_BYTES, *, is_packed: bool = False, has_history: bool = True
+    ) -> Snapshot:
         """Start a snapshot of the current state, which is read in slices while the store continues.
 
         Args:
             chunk_bytes: target size of a chunk; a large value can make it larger.
             is_packed: copy packed keys as they are, in format 2, unless history is evicted;
                 otherwise, equal stores give equal bytes.
+            has_history: False leaves it out, for a restore, which a damaged archive must not stop.
 
         Returns:
             An iterator of chunks. Close it if it is not exhausted.
         """
-        return Snapshot(self._state, chunk_bytes, is_packed)
+        return Snapshot(self._state, chunk_bytes, is_packed, has_history)
 
     def incremental_snapshot(
-        self, files: PartReaders, first_id: int, copy_bytes_max: int, chunk_bytes: int = CHUNK_BYTES
+        self, kept: Container[int], first_id: int, chunk_bytes: int = CHUNK_BYTES
     ) -> IncrementalSnapshot:
         """Start a snapshot that writes only what has changed; `adopt` it once it is durable.
 
         Args:
-            files: the part files of the newest durable snapshot, which it may use again.
+            kept: the part files that it may use again; see `Ledger.files_to_keep`.
             first_id: new files count up from this random number.
-            copy_bytes_max: how much it may copy in order to give space back.
             chunk_bytes: target size of a chunk.
         """
         while not self.footprint.follow():
             pass
-        kept = self.ledger.files_to_keep(files, copy_bytes_max)
         return IncrementalSnapshot(
             self._state, self.footprint, self.ledger, kept, first_id, chunk_bytes
         )

@@ -159,7 +159,7 @@ def restarted(
     reader.finish()
     if values:
         raise error_from(ErrorCode.KEY_NOT_FOUND)
-    yield writer.encode(UndoRows([_nothing_deleted(unused)]))
+    yield writer.encode(UndoRows([nothing_deleted(unused)]))
     yield writer.encode(writer.end())
 
 
@@ -172,7 +172,7 @@ def _kept(block: Block, bump: int) -> list[Block]:
     return [block]
 
 
-def _nothing_deleted(key: bytes) -> Undo:
+def nothing_deleted(key: bytes) -> Undo:
     """Return a change for the newest revision, because every kept revision must have one."""
     return Undo(key, UNDO_DELETE | Cause.DELETED << UNDO_CAUSE_SHIFT)
 

@@ -5,6 +5,7 @@ from operator import lt
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
@@ -38,7 +39,7 @@ from coord.store.packed.table import PackedKeys
 from coord.store.packer import PackingSettings
 from coord.store.parts.archive import Archive, Segment
 from coord.store.parts.ledger import Ledger, SavedPage, block_bytes
-from coord.store.parts.part import Part, PartFile, bytes_of, decoder
+from coord.store.parts.part import Part, PartFile, PartWriter, bytes_of, decoder
 from coord.store.replay import Replay
 from coord.store.state import State
 
@@ -67,6 +68,7 @@ class SnapshotLoader:
         self._blocks: list[PackedBlock] = []
         self._lease_counts: dict[int, int] = {}
         self._packed = PackedKeys()  # from a plain snapshot
+        self._spilled_pages = 0
         self._should_pack: Callable[[KeyValue], bool] | None = None
         self._last_keys: list[bytes] = []  # the last one so far, if any
         self._head: Head | None = None
@@ -85,6 +87,16 @@ class SnapshotLoader:
         """
         for block in self._reader.feed(piece):
             self._take(block)
+
+    def spill(self, writer: PartWriter) -> None:
+        """Move the full pages of a plain snapshot to parts. The store can then only be saved."""
+        for page in self._packed.pages[self._spilled_pages : -1]:
+            blocks = [
+                replace(block, names=writer.add(block.names), rest=writer.add(block.rest))
+                for block in page.blocks
+            ]
+            self._packed.relocate(self._spilled_pages, replace(page, blocks=blocks))
+            self._spilled_pages += 1
 
     def _take(self, block: Block) -> None:
         if type(block) is KeyRows:

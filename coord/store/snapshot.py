@@ -10,6 +10,8 @@ from collections.abc import Callable, Generator, Iterator
 from itertools import accumulate, chain, islice, pairwise
 from typing import TypeVar, cast
 
+from msgspec.structs import replace
+
 from coord.protocol.model import Cause, KeyValue
 from coord.store.blocks import (
     MAGIC,
@@ -39,6 +41,7 @@ from coord.store.history import (
     tombstone,
 )
 from coord.store.packed.block import PackedBlock
+from coord.store.restart import nothing_deleted
 from coord.store.scan import FrozenScan
 from coord.store.state import State
 
@@ -55,14 +58,22 @@ V = TypeVar("V")
 class Snapshot(Iterator[bytes]):
     """The chunks of a snapshot, in order; together they are the file. Some may be empty."""
 
-    def __init__(self, state: State, chunk_bytes: int, is_packed: bool = False) -> None:
+    def __init__(
+        self, state: State, chunk_bytes: int, is_packed: bool = False, has_history: bool = True
+    ) -> None:
         self.revision = state.space.revision
         self.applied_index = state.applied_index
         self._contents = Contents(state, chunk_bytes)
         # Format 2 has no packed key that is newer than the compacted revision.
-        self.is_packed = is_packed and not state.space.history.has_evicted
-        writer = BlockWriter(magic=PACKED_MAGIC if self.is_packed else MAGIC)
-        self._pieces = writer.pieces(self._contents.blocks(self.is_packed))
+        is_packed = is_packed and not state.space.history.has_evicted
+        writer = BlockWriter(magic=PACKED_MAGIC if is_packed else MAGIC)
+        if has_history or self.revision < 2:
+            self._pieces = writer.pieces(self._contents.blocks(is_packed))
+            return
+        unused = b"\0"
+        while state.space.current(unused):
+            unused += b"\0"
+        self._pieces = writer.pieces(self._contents.blocks_without_history(unused))
 
     def __iter__(self) -> "Snapshot":
         return self
@@ -128,6 +139,14 @@ class Contents:
         links = yield from self._find_links()
         slices = chain(self._undo_slices(), self._evicted_undo_slices(links))
         yield from map(UndoRows, self._grouped(slices, _undo_sizes))
+        self.close()
+
+    def blocks_without_history(self, unused_key: bytes) -> Iterator[Block]:
+        """Like `blocks`, as if all history were compacted."""
+        self.head = replace(self.head, compact_revision=self.head.revision)
+        yield from self.tables()
+        yield from self._plain_keys()
+        yield UndoRows([nothing_deleted(unused_key)])
         self.close()
 
     def tables(self) -> Iterator[Block]:

@@ -11,13 +11,14 @@ from collections.abc import Iterator
 import attrs
 
 from coord.errors import Corruption
+from coord.protocol.parts import DamagedPart, PartReaders
 from coord.raft.messages import Entry, HardState
 from coord.wal import record
 from coord.wal.disk import ReadableDisk, read_file
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.items import Item, Marked, SnapshotMark, decode_items
-from coord.wal.part_files import open_parts
+from coord.wal.part_files import OpenPartFile, open_parts, part_name
 from coord.wal.reader import read_first_head
 from coord.wal.segment import find_records, segment_name, segment_numbers
 from coord.wal.snapshot import read_chunks, read_digest, read_head
@@ -35,15 +36,17 @@ class Salvaged:
     """The last entry of which there is a trace; those between the image and it are lost."""
 
 
-def salvage(disk: ReadableDisk) -> Salvaged:
+def salvage(disk: ReadableDisk, *, checks_parts: bool = True) -> Salvaged:
     """Return the longest history without a gap that a folder still has.
+
+    Without `checks_parts`, the part files of its snapshot may be damaged or missing.
 
     Raises:
         Corruption: there is none: neither a whole snapshot nor the first entry.
         OSError: the disk failed.
     """
     cluster, log = _owner(disk)
-    snapshots = [each for each in _whole_snapshots(disk) if cluster in (0, each[0])]
+    snapshots = [each for each in _whole_snapshots(disk, checks_parts) if cluster in (0, each[0])]
     image = LogImage()
     if snapshots:
         cluster, mark = max(snapshots, key=lambda each: each[1].meta.index)
@@ -66,6 +69,27 @@ def salvage(disk: ReadableDisk) -> Salvaged:
     return Salvaged(cluster, image, max(reached_index, image.last_index))
 
 
+@attrs.define
+class _MissingFile:
+    name: str
+    size_bytes: int
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        raise DamagedPart(f"{self.name}: missing")
+
+
+def remaining_parts(disk: ReadableDisk, mark: SnapshotMark) -> PartReaders:
+    """Open the part files of a snapshot so that damage counts only where they are read."""
+    with contextlib.closing(disk.open(mark.name)) as file:
+        sizes, names = read_head(file).parts, disk.list()
+    return {
+        each: OpenPartFile(disk.open(part_name(each)), each, size_bytes)
+        if part_name(each) in names
+        else _MissingFile(part_name(each), size_bytes)
+        for each, size_bytes in sizes
+    }
+
+
 def _owner(disk: ReadableDisk) -> tuple[int, int]:
     """Return the cluster and log that most undamaged files name; zeros if none does."""
     named: Counter[tuple[int, int]] = Counter()
@@ -80,7 +104,7 @@ def _owner(disk: ReadableDisk) -> tuple[int, int]:
     return named.most_common(1)[0][0] if named else (0, 0)
 
 
-def _whole_snapshots(disk: ReadableDisk) -> Iterator[tuple[int, SnapshotMark]]:
+def _whole_snapshots(disk: ReadableDisk, checks_parts: bool) -> Iterator[tuple[int, SnapshotMark]]:
     """Yield each undamaged snapshot with its cluster, whether or not the log names it."""
     for name in disk.list():
         if name.endswith(SNAPSHOT_SUFFIX):
@@ -88,7 +112,7 @@ def _whole_snapshots(disk: ReadableDisk) -> Iterator[tuple[int, SnapshotMark]]:
                 head = read_head(file)
                 for _ in read_chunks(file):
                     pass
-                for part in open_parts(disk, head.parts).values():
+                for part in open_parts(disk, head.parts if checks_parts else ()).values():
                     part.verify(0, part.size_bytes)
                 mark = SnapshotMark(head.meta, file.size_bytes, read_digest(file), name)
                 yield head.cluster, mark

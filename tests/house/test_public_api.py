@@ -56,6 +56,7 @@ FORMATS = {
     "log": segment.FORMAT_VERSION,
     "snapshot": snapshot.FORMAT_VERSION,
     "packed-snapshot": snapshot.PACKED_VERSION,
+    "incremental-snapshot": snapshot.PARTS_VERSION,
     "watermark": watermark.FORMAT_VERSION,
     "store": blocks.VERSION,
     "entry": codec.BATCH_VERSION,

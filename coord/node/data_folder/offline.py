@@ -17,6 +17,7 @@ from coord.node.data_folder.rescue import check_not_rescued
 from coord.node.driver import load_store
 from coord.protocol.codec import decode_batch
 from coord.protocol.ids import LogIndex
+from coord.protocol.parts import DamagedPart
 from coord.raft.membership import decode_membership
 from coord.raft.messages import EntryKind, Membership, SnapshotMeta
 from coord.store.machine import Store
@@ -25,7 +26,7 @@ from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.origin import Origin, read_origin
 from coord.wal.reader import read_log
-from coord.wal.salvage import salvage
+from coord.wal.salvage import Salvaged, remaining_parts, salvage
 from coord.wal.segment import segment_name, segment_numbers
 from coord.wal.snapshot_files import open_chunks, parts_of
 
@@ -74,6 +75,8 @@ def read_offline(folder: Path) -> OfflineMember:
         if not numbers:
             raise Corruption(f"{segment_name(1)}: the log is missing")
         image = read_log(disk, identity, log, numbers).image
+        for part in parts_of(disk, image.mark).values() if image.mark is not None else ():
+            part.verify(0, part.size_bytes)
         written_s = (folder / segment_name(numbers[-1])).stat().st_mtime
         return _described(disk, identity.cluster, origin, image, written_s)
 
@@ -87,13 +90,23 @@ def salvage_offline(folder: Path) -> OfflineMember:
         OSError: the disk failed.
     """
     with contextlib.closing(ReadOnlyDisk(str(folder))) as disk:
-        found = salvage(disk)
         try:
-            origin = read_origin(disk)
-        except Corruption:
-            origin = None  # it has only names, no data
-        written_s = max((folder / name).stat().st_mtime for name in disk.list())
-        member = _described(disk, found.cluster, origin, found.image, written_s)
+            # A restore needs no history, so damaged parts matter only if they have keys.
+            member = _salvaged(folder, disk, salvage(disk, checks_parts=False))
+            for _ in member.store.snapshot(has_history=False):
+                pass
+        except DamagedPart:
+            member = _salvaged(folder, disk, salvage(disk))
+    return member
+
+
+def _salvaged(folder: Path, disk: ReadOnlyDisk, found: Salvaged) -> OfflineMember:
+    try:
+        origin = read_origin(disk)
+    except Corruption:
+        origin = None  # it has only names, no data
+    written_s = max((folder / name).stat().st_mtime for name in disk.list())
+    member = _described(disk, found.cluster, origin, found.image, written_s)
     return attrs.evolve(member, lost_entries=found.reached_index - member.last_index)
 
 
@@ -102,7 +115,7 @@ def _described(
 ) -> OfflineMember:
     store = Store()
     if image.mark is not None:
-        store = load_store(open_chunks(disk, image.mark), parts=parts_of(disk, image.mark))
+        store = load_store(open_chunks(disk, image.mark), parts=remaining_parts(disk, image.mark))
     meta = image.mark.meta if image.mark is not None else SnapshotMeta(0, 0, Membership(()))
     members = meta.membership
     for entry in image.entries:

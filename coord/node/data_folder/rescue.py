@@ -69,6 +69,6 @@ def _write(disk: Disk, name: str, cluster: int, meta: SnapshotMeta, store: Store
         if store is None:
             return
         writer = SnapshotWriter(file, cluster, meta)
-        for chunk in store.snapshot():
+        for chunk in store.snapshot(has_history=not store.has_evicted_history):
             writer.add(chunk)
         writer.finish()

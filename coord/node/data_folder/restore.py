@@ -11,7 +11,9 @@ from collections.abc import Iterable
 from coord.config import NodeConfig
 from coord.errors import ErrorCode, Misuse
 from coord.node.data_folder.startup import identity_of
+from coord.protocol.limits import MIB
 from coord.raft.messages import HardState, Membership, SnapshotMeta, Write
+from coord.store.conversion import as_incremental
 from coord.store.restart import renumbered
 from coord.wal.disk import LOCK_NAME, Disk, RealDisk
 from coord.wal.interfaces import SnapshotSaved
@@ -23,6 +25,7 @@ from coord.wal.snapshot import SnapshotWriter, read_chunks, read_head
 from coord.wal.wal import Wal, is_log_file
 
 _TERM = 1
+_PLAIN_BYTES_MAX = 32 * MIB  # a larger snapshot is converted, as it might not fit into memory
 _INDEX_SPREAD = 2**30  # keeps the ids of leases below 2**53
 _OF_VOLUMES = frozenset({"lost+found", ".snapshot", ".zfs"})
 _UNFINISHED = (f"{ORIGIN_NAME}.tmp", SEED_NAME, LOCK_NAME)
@@ -128,7 +131,8 @@ def begin_log(disk: Disk, origin: Origin, settings: LogSettings | None = None) -
             chunks = renumbered(chunks, origin.start_revision, index)
         meta = SnapshotMeta(index, _TERM, Membership(voters, directory=origin.members))
         wal.log.append([Write(ticket=1, hard_state=HardState(_TERM, 0, 0), entries=())])
-        for chunk in chunks:
+        is_large = seed.size_bytes > _PLAIN_BYTES_MAX
+        for chunk in as_incremental(chunks, disk.token()) if is_large else chunks:
             wal.snapshot_files.save_chunk(meta, chunk, last=False)
         mark = wal.snapshot_files.save_chunk(meta, b"", last=True)
         if not isinstance(mark, SnapshotMark):

@@ -83,9 +83,13 @@ def _log_bytes(it: Watched) -> int:
     return sum(file.st_size for file in _files(it.data_dir, segment_number))
 
 
+def _part_bytes(it: Watched) -> int:
+    return sum(file.st_size for file in _files(it.data_dir, is_part_name))
+
+
 def _data_bytes(it: Watched) -> int:
-    files = _files(it.data_dir, is_snapshot_name) + _files(it.data_dir, is_part_name)
-    return _log_bytes(it) + sum(file.st_size for file in files)
+    snapshots = _files(it.data_dir, is_snapshot_name)
+    return _log_bytes(it) + _part_bytes(it) + sum(file.st_size for file in snapshots)
 
 
 def _newest_snapshot(it: Watched) -> os.stat_result | None:
@@ -325,7 +329,7 @@ METRICS: tuple[Metric[Watched], ...] = (
         "coord_snapshot_size_bytes",
         GAUGE,
         "Size of the newest snapshot.",
-        lambda it: found.st_size if (found := _newest_snapshot(it)) else None,
+        lambda it: found.st_size + _part_bytes(it) if (found := _newest_snapshot(it)) else None,
     ),
     Metric(
         "coord_snapshot_timestamp_seconds",

@@ -171,10 +171,8 @@ class Snapshotter:
         storage, size_bytes = self._storage, self._settings.snapshot_chunk_bytes
         if self._begun_format is not _Format.INCREMENTAL:
             return store.snapshot(size_bytes, is_packed=self._begun_format is _Format.PACKED)
-        copy_bytes = self._copy_bytes(store)
-        begun = store.incremental_snapshot(
-            storage.open_parts(), storage.token(), copy_bytes, size_bytes
-        )
+        kept = store.ledger.files_to_keep(storage.open_parts(), self._copy_bytes(store))
+        begun = store.incremental_snapshot(kept, storage.token(), size_bytes)
         self._increment = (store, begun)
         return begun.chunks()
 

@@ -23,7 +23,7 @@ from coord.store.packed.page import Page
 from coord.store.parts import archive
 from coord.store.parts.archive import Archive, Chunk, ChunkEncoder, Position, Segment
 from coord.store.parts.ledger import Ledger, SavedPage, block_bytes
-from coord.store.parts.part import Part, PartWriter, bytes_of, encode
+from coord.store.parts.part import Part, PartWriter, encode
 from coord.store.snapshot import Contents
 from coord.store.state import State
 
@@ -142,7 +142,7 @@ class IncrementalSnapshot:
         """Return a place for some bytes in this snapshot: the old one if possible."""
         if isinstance(data, Part) and data.file.id in self._kept_files:
             return data
-        return self._writer.add(bytes_of(data))
+        return self._writer.add(data)
 
     def _keep_history(self) -> Iterator[int]:
         for segment in self._contents.archive.since(self._contents.head.compact_revision):

@@ -68,8 +68,9 @@ class PartWriter:
         self._offset = 0  # in the last file; 0: the next part begins a new one
         self._waiting: dict[int, list[bytes]] = {}
 
-    def add(self, data: bytes) -> Part:
-        """Queue a part, and return its place."""
+    def add(self, source: bytes | Part) -> Part:
+        """Queue new bytes or a copy of a part, and return the place."""
+        data = bytes_of(source)
         if not 0 < self._offset < FILE_BYTES:
             self.files.append(PartFile(self._first_id + len(self.files)))
             self._offset = 0

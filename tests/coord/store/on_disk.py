@@ -74,7 +74,8 @@ class OnDisk:
     def saving(self, store: Store, hot_bytes: int = 0, size_bytes: int = 2_000) -> Iterator[bool]:
         """Save step by step; the last step tells whether it has succeeded."""
         storage, meta = self.storage, meta_of(store)
-        begun = store.incremental_snapshot(storage.open_parts(), storage.token(), 2**40, size_bytes)
+        kept = store.ledger.files_to_keep(storage.open_parts(), 2**40)
+        begun = store.incremental_snapshot(kept, storage.token(), size_bytes)
         for chunk in filter(None, begun.chunks()):
             self.written_bytes += chunk_bytes(chunk)
             storage.save_chunk(meta, chunk, last=False)

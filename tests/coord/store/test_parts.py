@@ -2,6 +2,7 @@
 
 import contextlib
 import errno
+import tracemalloc
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
@@ -10,10 +11,12 @@ from random import Random
 import pytest
 
 from coord.errors import Corruption
+from coord.node.data_folder.offline import read_offline, salvage_offline
 from coord.protocol.parts import DamagedPart
 from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, Range
 from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
-from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.harness.feed import Feed, load
+from coord.store.conversion import as_incremental
 from coord.store.parts import ledger
 from coord.wal.salvage import salvage
 from tests.coord.store.on_disk import OnDisk, meta_of, pack_all, scale_down
@@ -198,6 +201,44 @@ def test_a_transfer_outlasts_the_removal_of_its_files(size_bytes: int) -> None:
     assert not [name for name in follower.disk.list() if name.startswith("parts")]
     assert follower.receive(meta, sent, size_bytes)
     assert follower.load().digest() == digest
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_only_damage_to_keys_stops_a_salvage(tmp_path: Path, is_removed: bool) -> None:
+    feed, folder = _cold(40)
+    salvaged = 0
+    for harmed in folder.part_names:
+        for name in folder.disk.list():
+            (tmp_path / name).write_bytes(folder.disk.peek(name))
+        file = tmp_path / harmed
+        file.unlink() if is_removed else file.write_bytes(bytes(file.stat().st_size))
+        with pytest.raises(Corruption, match=harmed):
+            read_offline(tmp_path)
+        with contextlib.suppress(Corruption):
+            store = load(b"".join(salvage_offline(tmp_path).store.snapshot(has_history=False)))
+            assert store.read(Range(b"a", b"z")) == feed.store.read(Range(b"a", b"z"))
+            salvaged += 1
+    assert (salvaged, len(folder.part_names)) == (2, 4)  # the history of two snapshots
+
+
+def test_a_backup_is_converted_in_less_memory_than_its_size(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("coord.store.packed.page.PAGE_BLOCKS", 2)
+    feed, folder = Feed(), OnDisk()
+    _add(feed, b"k", 2_000, 4_000)
+    feed.do(Compact(feed.store.revision))
+    pieces = list(feed.store.snapshot(50_000))
+    tracemalloc.start()
+    for _ in as_incremental(pieces, 1):
+        pass
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak_bytes < 4_000_000
+    for chunk in [*as_incremental(pieces, 1), b""]:
+        folder.storage.save_chunk(meta_of(feed.store), chunk, last=not chunk)
+    folder.storage.complete()
+    assert folder.load().digest() == feed.store.digest()
 
 
 def test_the_golden_snapshot_is_read() -> None:

@@ -5,17 +5,17 @@ from collections.abc import Iterator
 import attrs
 import pytest
 
-from coord.node.peers import PACKED_LEVEL
+from coord.node.peers import PACKED_LEVEL, PARTS_LEVEL
 from coord.node.settings import NodeSettings
 from coord.node.state.packing_pace import PackingPace
 from coord.node.state.snapshotter import Snapshotter
 from coord.protocol.frames import WriteFrame
 from coord.protocol.ids import LogIndex
-from coord.protocol.requests import Compact, Put
+from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, WriteOp
 from coord.raft.messages import Membership, SnapshotMeta
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.harness.lone_node import InstantStorage
-from coord.store.blocks import MAGIC, PACKED_MAGIC
+from coord.store.blocks import MAGIC, PACKED_MAGIC, PARTS_MAGIC
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.packer import PackingSettings
 from tests.coord.node.one_of_three import Leader, OneOfThree
@@ -76,6 +76,53 @@ def test_packed_keys_are_saved_as_they_are_only_while_all_members_can_read_them(
     assert leader.storage.saved[0].startswith(MAGIC)
     assert load(b"".join(leader.storage.saved)).digest() == leader.node.store.digest()
     assert leader.node.store.revision == revision
+
+
+def _write(leader: Leader, *ops: WriteOp) -> None:
+    leader.node.parts.writes.take_internal(WriteFrame(INTERNAL_WRITER, 0, 1, ops))
+    leader.pass_ms(1_100)
+
+
+def _saving_leader(level: int, unpacked_keys: int = 1) -> Leader:
+    packing = PackingSettings(unpacked_keys, idle_ms=0, hot_history_bytes=0)
+    leader = Leader(packing=packing, snapshot_log_bytes=10_000)
+    leader.level = level
+    leader.pass_ms(1_100)
+    return leader
+
+
+def test_snapshots_are_incremental_only_while_all_members_can_read_them() -> None:
+    leader = _saving_leader(PARTS_LEVEL - 1)
+    _write(leader, *_PUTS)
+    assert leader.storage.saved[0].startswith(MAGIC)
+    leader.level = PARTS_LEVEL
+    leader.pass_ms(1_100)
+    _write(leader, *_PUTS)
+    assert leader.storage.saved[0].startswith(PARTS_MAGIC)
+    assert leader.node.store.has_evicted_history
+    leader.level = PACKED_LEVEL
+    leader.pass_ms(1_500)
+    assert leader.storage.saved[0].startswith(MAGIC)
+    assert load(b"".join(leader.storage.saved)).digest() == leader.node.store.digest()
+
+
+def test_keys_written_once_under_a_lease_go_to_disk_below_the_limit() -> None:
+    leader = _saving_leader(PARTS_LEVEL, unpacked_keys=4_000)
+    ended = [Put(b"ended%d" % number, b"v", 7) for number in range(300)]
+    _write(leader, LeaseGrant(3_600_000, 7), *ended, *_PUTS)
+    assert leader.node.store.packed_count == len(ended)
+
+
+def test_an_idle_member_gives_space_back_and_then_rests() -> None:
+    leader = _saving_leader(PARTS_LEVEL)
+    for tens in (0, 10):
+        _write(leader, *[Put(b"k%02d" % (tens + n), bytes(500_000)) for n in range(10)])
+    _write(leader, DeleteRange(b"k01", b"l"), Compact(leader.node.store.revision + 1))
+    leader.pass_ms(8_000)
+    assert sum(file.size_bytes for file in leader.storage.open_parts().values()) < 8_000_000
+    index = leader.node.applied_index
+    leader.pass_ms(3_000)
+    assert leader.node.applied_index == index
 
 
 class _PackedStorage(InstantStorage):
