@@ -1,27 +1,58 @@
-"""Follows each tutorial up to its picture of the console, and takes it: `make screenshots`."""
+"""Takes the pictures of the console for the README and the docs: `make screenshots`."""
 
 import tempfile
 from pathlib import Path
 
 from tests.docs.pages import ROOT
 from tests.docs.terminal import terminal
-from tests.workers.console.chromium import chromium
+from tests.workers.console.chromium import Page, chromium
+from tests.workers.console.gallery import addresses, shop_in_browser
+
+SHOP_PICTURES = {
+    "overview": ("console-overview.png", "light", 880),
+    "keys": ("console-keys.png", "dark", 740),
+    "locks": ("console-locks.png", "dark", 740),
+    "push": ("console-schedule.png", "light", 960),
+    "grid": ("console-grid.png", "light", 880),
+    "run": ("console-run.png", "light", 960),
+}
+"""The file, colour scheme and height for pages of the gallery."""
+
+
+def save(page: Page, image: str, height: int) -> None:
+    """Save the open page, without the user in the side bar."""
+    page.emulate(1400, height, scale=1.5)
+    page.wait_for("#main h1")
+    page.wait_for("#live", "live")
+    page.run("document.getElementById('who').replaceChildren()")
+    page.picture(ROOT / "docs" / "images" / image)
+
+
+def take_shop() -> None:
+    """Save pages of the sample shop."""
+    with shop_in_browser() as (page, served):
+        for name, address in addresses(served):
+            if name in SHOP_PICTURES:
+                image, scheme, height = SHOP_PICTURES[name]
+                page.prefer(scheme)
+                page.open(address)
+                save(page, image, height)
 
 
 def take(tutorial: str, image: str, path: str, awaited: str, height: int) -> None:
-    """Save a page of the console once it shows a text; the shell expands `path`."""
+    """Follow a tutorial, and save a page once it shows a text; the shell expands `path`."""
     steps, _ = (ROOT / "docs" / "tutorials" / tutorial).read_text().split(f"(../images/{image})")
     with tempfile.TemporaryDirectory() as home, terminal(Path(home)) as shell:
         shell.follow(steps)
         if "\ncoord console " not in steps:
             shell.run(f"coord console --listen {shell.console} >> console.log 2>&1 &")
         with chromium(Path(home)) as page:
-            page.resize(1200, height)
             page.open(shell.wait_for_console() + shell.run(f"echo {path}").strip())
             page.wait_for("main", awaited)
-            page.picture(ROOT / "docs" / "images" / image)
+            save(page, image, height)
 
 
 if __name__ == "__main__":
-    take("jobs.md", "console-job.png", "/jobs/$JOB", "ship#1", height=960)
+    take_shop()
+    take("jobs.md", "console-job.png", "/jobs/$JOB", "ship", height=960)
     take("pipeline.md", "console-pipeline.png", "/pipelines/$RUN", "1 of 2", height=800)

@@ -30,7 +30,7 @@ def shop_in_browser() -> Iterator[tuple[Page, Served]]:
         chromium(Path(scratch)) as page,
     ):
         page.open(served.address)
-        page.wait_for(".need", "3 jobs are dead")
+        page.wait_for(".hour", "3 dead")
         page.wait_for("#main", "customers of November")
         yield page, served
 

@@ -52,7 +52,7 @@ def charge(order: int, cents: int) -> str:
 def report(context: Context, month: str) -> str:
     """Run until cancelled, or for more than an hour."""
     for done in range(1, 10_000):
-        context.progress(min(done, 340), 400, f"customers of {month}")
+        context.progress(min(240 + done, 340), 400, f"customers of {month}")
         context.log.warning("%s: \x1b[32m%s customers\x1b[0m read", month, done)
         if context.cancelled.wait(0.5):
             break
@@ -101,7 +101,7 @@ async def fill(jobs: JobStore) -> None:
 
     stages = (
         stage("collect"), stage("count", "collect"), stage("check", "collect"),
-        stage("publish", "count", "check", gate=Signal("approved")),
+        stage("publish", "count", "check", gate=Signal("figures")),
     )  # fmt: skip
     await PipelineStore(jobs.client, jobs.places).start(Pipeline("monthly-figures", stages))
 
@@ -134,6 +134,9 @@ async def _fill_last_day(jobs: JobStore) -> None:
                 if second % 50 == 0:
                     await writer.write(jobs.places)
         await writer.write(jobs.places)
+    for _ in range(2_000):  # outweigh the real jobs, which wait for their worker to start
+        writer.attempt("mail", sent(now_unix_ms), now_unix_ms, now_unix_ms + 50)
+    await writer.write(jobs.places)
 
 
 @contextmanager

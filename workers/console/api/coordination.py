@@ -55,7 +55,7 @@ async def changes(request: Request) -> dict[str, Any]:
 
 
 async def leases(request: Request) -> dict[str, Any]:
-    """Return a page of leases by id, the short ones with their first keys."""
+    """Return a page of leases by id, the short ones with some of their keys."""
     client = (await _space(request)).client
     start = _lease_id(request.query_params.get("after") or "0")
 
@@ -64,7 +64,7 @@ async def leases(request: Request) -> dict[str, Any]:
         if reply.granted_ms > _SESSION_MS_MAX:
             return _lease_json(reply, []) | {"count": None}
         reply = await client.time_to_live(lease, keys=True)
-        return _lease_json(reply, heapq.nsmallest(_KEYS_LISTED, reply.keys))
+        return _lease_json(reply, heapq.nsmallest(_KEYS_LISTED, reply.keys, key=len))
 
     ids = (await client.leases()).leases
     page = heapq.nsmallest(PAGE_ROWS + 1, (each for each in ids if each >= start))

@@ -13,7 +13,9 @@ from coord.recipes.parts.line import lease_name
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.views.redaction import HIDDEN, mentions_secret, redacted
 
-VALUE_BYTES_MAX = 64 * 1024  # searching a longer value for secrets would hold up other requests
+# Searching longer values for secrets would hold up other requests.
+VALUE_BYTES_MAX = 64 * 1024
+LISTED_BYTES_MAX = 4 * 1024
 PREVIEW_CHARS = 160
 _NEEDS_ESCAPE = re.compile(rb"[\x00-\x1f\x7f\\]")
 _ESCAPE = re.compile(rb"\\x([0-9a-fA-F]{2})")
@@ -37,7 +39,7 @@ def lease_text(lease: int) -> str:
 
 def key_json(kv: KeyValue, places: KeyLayout, *, full: bool = False) -> dict[str, Any]:
     """Return one version of a key; without `full`, only the beginning of its value."""
-    form, text = _value_text(kv, places)
+    form, text = _value_text(kv, places, VALUE_BYTES_MAX if full else LISTED_BYTES_MAX)
     if full and form == "json":
         text = msgspec.json.format(text)
     return {
@@ -60,13 +62,13 @@ def without_secrets(value: object) -> Any:
     return _hide_texts(redacted(value, full=True))
 
 
-def _value_text(kv: KeyValue, places: KeyLayout) -> tuple[str, str]:
+def _value_text(kv: KeyValue, places: KeyLayout, bytes_max: int) -> tuple[str, str]:
     """Return "json" or "text" with the value, or else the reason why it is not shown."""
     if kv.key.startswith(places.space) and not kv.key.startswith((places.steward, places.waker)):
         return "internal", ""  # only the pages of jobs know where their secrets are
     if kv.value and mentions_secret(key_text(kv.key)):
         return "hidden", ""
-    if len(kv.value) > VALUE_BYTES_MAX:
+    if len(kv.value) > bytes_max:
         return "large", ""
     with suppress(*UNREADABLE):  # it is no JSON
         value = msgspec.json.decode(kv.value)

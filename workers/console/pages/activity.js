@@ -4,7 +4,9 @@ import { get } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { absoluteTime, actionButton, emptyText, link, pageHeader, table } from "./components.js";
 import { formatNumber } from "./format.js";
+import { icon } from "./icons.js";
 
+const WITH_ICONS = ["job", "queue", "schedule", "gate", "pipeline", "worker"];
 const WITHOUT_PAGES = { limit: "/queues", worker: "/workers" };
 
 export const topic = "activity";
@@ -51,7 +53,13 @@ export function activityTable(records, refresh) {
     [
       [
         "change",
-        (each) => [each.action, " ", subject(each), each.detail ? h("small", null, each.detail) : null],
+        (each) => [
+          icon(WITH_ICONS.includes(each.kind) ? `${each.kind}s` : "activity"),
+          each.action,
+          " ",
+          subject(each),
+          each.detail ? h("small", null, each.detail) : null,
+        ],
         "long",
       ],
       ["by", (each) => [each.by, each.user && each.user !== each.by ? h("small", null, `as user ${each.user}`) : null]],

@@ -11,7 +11,7 @@ const MARKS = { act: "▲", release: "◆" };
 const rounded = (value) =>
   value >= 10 || Number.isInteger(value) ? Math.round(value).toLocaleString("en") : value.toFixed(value < 0.1 ? 2 : 1);
 
-/** Values over time, to scale. `lines` are [name, point => value or null]; a second one is dashed.
+/** Values over time, to scale. `lines` are [name, point => value or null, state for a colour]; a second is dashed.
  *
  * Options: `format` of the values, `marks` with unix_ms, kind and text, and the `summary` beside the title. */
 export function timeChart(title, points, lines, { format = rounded, marks = [], summary = undefined } = {}) {
@@ -41,8 +41,8 @@ export function timeChart(title, points, lines, { format = rounded, marks = [], 
   );
   const drawn = [
     shown.map((mark) => h("path", { class: `marker ${mark.kind}`, d: `M${x(mark.unix_ms)},0V${HEIGHT}` })),
-    h("path", { class: "area", d: areaBelow(paths[0]) }),
-    paths.map((d, index) => h("path", { class: index ? "line dashed" : "line", d })),
+    h("path", { class: "area", "data-state": lines[0][2], d: areaBelow(paths[0]) }),
+    paths.map((d, index) => h("path", { class: index ? "line dashed" : "line", "data-state": lines[index][2], d })),
   ];
   const legend = [
     ...(lines.length > 1 ? lines.map(([name], index) => `${index ? "╌╌" : "──"} ${name}`) : []),

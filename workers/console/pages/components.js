@@ -14,6 +14,9 @@ export const stateLabel = (state) => ({ held: "running" })[state] ?? state;
 /** A state as a coloured label. */
 export const badge = (state) => h("span", { class: "badge", "data-state": state }, stateLabel(state));
 
+/** A short text, such as a tag or a number, on a grey background. */
+export const pill = (text) => h("span", { class: "count" }, text);
+
 /** A time; the tooltip says how long ago it was. */
 export function absoluteTime(unixMs, where) {
   if (!unixMs) return "";
@@ -112,12 +115,7 @@ export const tabs = (label, items) =>
     "div",
     { class: "tabs", role: "navigation", "aria-label": label },
     items.map(({ title, path, isCurrent, count }) =>
-      h(
-        "a",
-        { href: path, "aria-current": isCurrent && "true" },
-        title,
-        count != null && h("span", { class: "count" }, formatNumber(count)),
-      ),
+      h("a", { href: path, "aria-current": isCurrent && "true" }, title, count != null && pill(formatNumber(count))),
     ),
   );
 

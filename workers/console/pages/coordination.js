@@ -4,7 +4,7 @@ import { formValues, h } from "./dom.js";
 import { link } from "./components.js";
 import { formatDuration } from "./format.js";
 
-const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(too large to show)", internal: "(data of jobs)" };
+const NOT_SHOWN = { hidden: "(hidden)", binary: "(binary)", large: "(large)", internal: "(data of jobs)" };
 
 /** A path with those parameters that have a value. */
 export function withQuery(path, parameters) {
@@ -55,6 +55,14 @@ export function prefixForm({ part, query }, go, placeholder) {
 export function pager({ part, name, query }, next, [firstLabel, nextLabel] = ["First page", "Next page"]) {
   const path = name ? `/${part}/${name}` : `/${part}`;
   const to = (after, label) =>
-    h("a", { class: "button", href: withQuery(path, { ...Object.fromEntries(query), after }) }, label);
+    h(
+      "a",
+      {
+        class: "button",
+        onclick: () => scrollTo(0, 0),
+        href: withQuery(path, { ...Object.fromEntries(query), after }),
+      },
+      label,
+    );
   return h("div", { class: "acts" }, query.has("after") && to("", firstLabel), next && to(next, nextLabel));
 }

@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
-import { actionButton, emptyText, link, pageHeader, relativeTime, table } from "./components.js";
+import { actionButton, emptyText, facts, link, pageHeader, relativeTime, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./log.js";
@@ -22,16 +22,17 @@ export function view({ groups, times }, { query }, tools) {
     pageHeader(only ? `Errors of ${only}` : "Errors", only ? link("/errors", "Show all") : null),
     groups.length
       ? [
-          h(
-            "p",
-            { class: "quiet" },
-            `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number, a path or a quoted name.`,
+          facts(
+            ["Dead jobs", formatNumber(sum("dead"))],
+            ["Retrying jobs", formatNumber(sum("retrying"))],
+            ["Grouped into", `${plural(groups.length, "kind")} of error`],
           ),
           h(
             "ul",
             { class: "needs card" },
             groups.map((group) => card(group, times, tools)),
           ),
+          h("small", null, "A # stands for a number, a path or a quoted name."),
         ]
       : emptyText("No job is dead or waits for a retry."),
   ];

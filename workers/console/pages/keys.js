@@ -71,7 +71,7 @@ function folder({ prefix, entries, count, after }, route) {
     [
       "content",
       (each) => (each.key ? valueText(each) : h("span", { class: "quiet" }, plural(each.count, "key"))),
-      "long",
+      "value",
     ],
     ["size", (each) => each.key && formatBytes(each.bytes), "number"],
     ["revision", (each) => each.mod_revision, "number"],
@@ -86,12 +86,16 @@ function folder({ prefix, entries, count, after }, route) {
 
 function history({ versions, is_compacted: isCompacted, after }, route) {
   const [newest] = versions;
-  const version = (each) =>
+  const version = (each, at) =>
     h(
       "li",
       { class: "card", "data-key": each.mod_revision },
       h("h3", null, `Version ${each.version} `, h("small", null, `revision ${each.mod_revision}`)),
-      h("pre", { tabindex: 0 }, valueText(each)),
+      h(
+        "pre",
+        { tabindex: 0 },
+        each.value && versions[at + 1]?.value ? markNewLines(each.value, versions[at + 1].value) : valueText(each),
+      ),
     );
   return [
     newest &&
@@ -105,6 +109,14 @@ function history({ versions, is_compacted: isCompacted, after }, route) {
     isCompacted ? emptyText("Older versions have been compacted.") : !newest && emptyText("This key does not exist."),
     pager(route, after, ["Current version", "Older versions"]),
   ];
+}
+
+function markNewLines(text, previous) {
+  const old = new Set(previous.split("\n"));
+  return text.split("\n").map((line, at) => {
+    const shown = at ? `\n${line}` : line;
+    return old.has(line) ? shown : h("ins", null, shown);
+  });
 }
 
 function changeList({ changes, isCut }) {

@@ -4,6 +4,7 @@ import { get } from "./api.js";
 import { emptyText, facts, pageHeader, table } from "./components.js";
 import { keyLink, pager, timeLeft } from "./coordination.js";
 import { formatDuration, plural } from "./format.js";
+import { icon } from "./icons.js";
 
 export const hasSamples = true;
 export const title = ({ name }) => `Lease ${name}`;
@@ -15,7 +16,12 @@ export function view(lease, route) {
     pageHeader(title(route)),
     facts(["Time to live", formatDuration(lease.granted_ms)], ["Expires in, unless renewed", timeLeft(lease)]),
     lease.keys.length
-      ? table(`${plural(lease.count, "key")} in all`, [["key", keyLink, "long"]], lease.keys, String)
+      ? table(
+          `${plural(lease.count, "key")} in all`,
+          [["keys that end with it", (key) => [icon("keys"), keyLink(key)], "long"]],
+          lease.keys,
+          String,
+        )
       : emptyText("It has no keys."),
     pager(route, lease.after),
   ];

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { badge, emptyText, pageHeader } from "./components.js";
+import { badge, emptyText, pageHeader, pill } from "./components.js";
 import { folderLink, leaseLink, pager, partialNote, prefixForm, withQuery } from "./coordination.js";
 import { formatNumber } from "./format.js";
 import { icon } from "./icons.js";
@@ -50,13 +50,13 @@ function card(lock) {
   const contender = (state) => (each) =>
     h(
       "li",
-      { "data-key": each.key },
+      { "data-key": each.key, class: state },
       badge(state),
       h(
         "div",
         null,
         lock.kind !== "semaphore" && each.value, // that of a permit names nobody
-        lock.kind === "read-write" && h("span", { class: "count" }, each.key.split("/").at(-2)),
+        lock.kind === "read-write" && pill(each.key.split("/").at(-2)),
         h("small", null, "lease ", leaseLink(each.lease), ` · token ${each.create_revision}`),
       ),
     );

@@ -114,7 +114,7 @@ async function refresh({ isNews = false } = {}) {
 
 /** Follow what changes without any news, such as the waiting time in a stuck queue, or the time left of a lease. */
 function sample() {
-  if (!shown?.page?.hasSamples || !shown.data || document.hidden || loading) return;
+  if (!shown?.page?.hasSamples || document.hidden || loading || main.querySelector(".log-in")) return;
   const awaitsNews = shown.page.topic && document.body.classList.contains("lost");
   if (!awaitsNews) refresh({ isNews: true });
 }

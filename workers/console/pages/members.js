@@ -11,7 +11,7 @@ export const title = () => "Members";
 export const load = () => get("/api/members");
 
 export function view({ members, listed, leader }) {
-  const expected = listed.filter((each) => each.role === "expected");
+  const absent = listed.filter((each) => !members.some((member) => member.name === each.name));
   const name = (member) => member.name ?? member.endpoint;
   const card = (member) =>
     h(
@@ -26,7 +26,13 @@ export function view({ members, listed, leader }) {
     members.length
       ? h("div", { class: "cards" }, members.toSorted((a, b) => name(a).localeCompare(name(b))).map(card))
       : emptyText("This store has no members."),
-    expected.map((each) => emptyText(`${each.name} is expected and has not started yet.`)),
+    absent.map(({ name, role }) =>
+      emptyText(
+        role === "expected"
+          ? `${name} is expected and has not started yet.`
+          : `${name} is a member, but the console has no answer from it.`,
+      ),
+    ),
   ];
 }
 
@@ -36,6 +42,8 @@ const status = (member, behind) =>
     ["Version", member.version],
     ["Revision", member.revision],
     ["Behind the leader", behind != null && behind >= 0 ? plural(behind, "entry", "entries") : "unknown"],
+    ["History from revision", member.compact_revision || 1],
+    ["Log write, median", member.sync_ms ? `${member.sync_ms.toFixed(1)} ms` : "idle"],
     ["Keys", formatNumber(member.keys)],
     ["Leases", formatNumber(member.leases)],
     ["Watches", formatNumber(member.watches)],

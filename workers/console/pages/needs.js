@@ -86,7 +86,7 @@ function row(need, refresh) {
 /** Details of a need; if they have several lines, only the first is shown until it is opened. */
 function detail(text) {
   const lines = text.trim().split("\n");
-  if (lines.length === 1) return h("p", { class: "quiet cause" }, text);
+  if (lines.length === 1) return h("p", { class: "cause", title: text }, text);
   return h("details", null, h("summary", null, lines[0]), h("pre", null, text));
 }
 

@@ -48,7 +48,7 @@ export function view({ queue, statistics, functions, groups, records, limit }, r
     facts(
       ...STATES.map(([state, word]) => [
         word,
-        link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])),
+        queue.counts[state] && link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])),
       ]),
       ["Workers", workerLinks(statistics.workers)],
       ["Limit", limit && `${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`],

@@ -3,7 +3,7 @@
 import { get, isAllowed, post } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { actionButton, badge, emptyText, errorText, link, notify, pageHeader, section, table } from "./components.js";
-import { formatNumber, limitText } from "./format.js";
+import { formatNumber, limitText, plural } from "./format.js";
 
 export const STATES = [
   ["ready", "ready"],
@@ -27,7 +27,9 @@ export function view({ queues, count, limits, celery }, _route, { refresh }) {
     pageHeader("Queues and limits"),
     queues.length
       ? table(
-          count > queues.length ? `The first ${queues.length} of ${formatNumber(count)} queues` : "By name",
+          count > queues.length
+            ? `The first ${queues.length} of ${formatNumber(count)} queues`
+            : plural(count, "queue"),
           [
             ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
             ...STATES.map(([state, word]) => [

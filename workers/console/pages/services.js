@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { emptyText, pageHeader, section, table } from "./components.js";
+import { emptyText, pageHeader, pill, section, table } from "./components.js";
 import { leaseLink, pager, partialNote, prefixForm, withQuery } from "./coordination.js";
 import { plural } from "./format.js";
 
@@ -13,14 +13,7 @@ export const load = ({ query }) => get(withQuery("/api/services", Object.fromEnt
 const COLUMNS = [
   ["address", (each) => h("code", { class: "dot", "data-state": "healthy" }, each.address), "long"],
   ["weight", (each) => each.weight],
-  [
-    "metadata",
-    (each) =>
-      Object.entries(each.metadata)
-        .map((pair) => pair.join("="))
-        .join(", "),
-    "long",
-  ],
+  ["metadata", (each) => Object.entries(each.metadata).map((pair) => pill(pair.join("="))), "long"],
   ["lease", (each) => leaseLink(each.lease)],
 ];
 

@@ -39,8 +39,8 @@ export function lastDay({ total, periods, period_ms: periodMs, marks, waits, run
         `Failed, ${every}`,
         periods,
         [
-          ["retried", (each) => each.retried],
-          ["dead", (each) => each.dead],
+          ["retried", (each) => each.retried, "retried"],
+          ["dead", (each) => each.dead, "dead"],
         ],
         { marks, summary: `${formatNumber(total.retried + total.dead)} in all` },
       ),
@@ -50,11 +50,19 @@ export function lastDay({ total, periods, period_ms: periodMs, marks, waits, run
   );
 }
 
+function successRate({ done, retried, dead }) {
+  const all = done + retried + dead;
+  if (!all) return "";
+  const percent = Math.floor((1000 * done) / all) / 10; // 100 only if nothing has failed
+  return [h("progress", { value: done, max: all, "data-state": "done", "aria-hidden": "true" }), ` ${percent} %`];
+}
+
 export const functionTable = (functions) =>
   table(
     "In the last day",
     [
       ["function", (each) => link(`/functions/${encodeURIComponent(each.name)}`, each.name), "long"],
+      ["successful attempts", successRate, "short"],
       ...["done", "retried", "dead"].map((field) => [field, (each) => formatNumber(each[field]), "number"]),
       ["runs, median", (each) => duration(each.run_p50_ms), "number"],
       ["runs, 95 %", (each) => duration(each.run_p95_ms), "number"],

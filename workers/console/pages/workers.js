@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, badge, emptyText, link, pageHeader, table } from "./components.js";
+import { actionButton, badge, emptyText, link, pageHeader, pill, table } from "./components.js";
 import { formatDuration, formatNumber, plural } from "./format.js";
 
 const JOBS_SHOWN = 5;
@@ -19,8 +19,11 @@ export function view(workers, _route, { refresh }) {
       ? table(
           plural(workers.length, "worker"),
           [
-            ["worker", (worker) => [worker.name, h("small", null, `${worker.host}, process ${worker.pid}`)]],
-            ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).join(", ")],
+            [
+              "worker",
+              (worker) => [h("strong", null, worker.name), h("small", null, `${worker.host}, process ${worker.pid}`)],
+            ],
+            ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).map(pill)],
             [
               "busy",
               (worker) => [
