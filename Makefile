@@ -125,7 +125,7 @@ test-macos: ## run `make test` under a mask that makes Linux look like macOS
 	$(MACOS) $(MAKE) test
 
 test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
-	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
+	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
 
 test-web: ## test the web integrations, also with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
 	@PYTHON="$(PYTHON)" .ci/test-web

@@ -18,6 +18,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime, time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -33,6 +34,7 @@ _KEYS = {
     "Backspace": "\ue003", "Tab": "\ue004", "Enter": "\ue007", "Control": "\ue009", "Space": " ",
     "Home": "\ue011", "ArrowLeft": "\ue012", "ArrowDown": "\ue015",
 }  # fmt: skip
+_PICKER_KEYS = {"time": "%I%M%p", "date": "%m%d%Y", "datetime-local": "%m%d00%Y%I%M%p"}  # in en-US
 _CLICKS = 5  # attempts, because an element can be replaced between being found and clicked
 _ELEMENT = "element-6066-11e4-a52e-4f735466cecf"  # the key of element references in the protocol
 _PHONE = {"width": 390, "height": 844, "pixelRatio": 2.0}
@@ -206,7 +208,13 @@ class KeyboardPage(Page):
         """Choose an option with the arrow keys, or type a value."""
         field = self.wait_for(selector)
         if not self.run("return arguments[0].matches('select')", field):
-            self.type(selector, value)
+            kind = self.run("return arguments[0].type", field)
+            if kind in _PICKER_KEYS:
+                self.tab_to(selector)
+                parsed = (time if kind == "time" else datetime).fromisoformat(value)
+                self.press(parsed.strftime(_PICKER_KEYS[kind]).removesuffix("M"))
+            else:
+                self.type(selector, value)
             return
         self.tab_to(selector)
         self.press("Home")

@@ -1,6 +1,7 @@
 """The shop's runs: a push with typed arguments, a nightly pipeline, and a durable function."""
 
 import asyncio
+import logging
 import random
 from datetime import date, datetime, timedelta
 from typing import Any, Literal
@@ -43,7 +44,7 @@ async def load(context: Context, table: str) -> dict[str, int]:
     is_today, is_down = (
         context.run.due.astimezone(ZoneInfo(ZONE)).date() == days_ago(each) for each in (0, 6)
     )
-    await asyncio.sleep(rows / 100_000 if is_today else 0)
+    await asyncio.sleep(rows / (100_000 if is_today else 2_000_000))
     if table == "orders_us" and (is_down or (is_today and context.attempt == 1)):
         raise ConnectionError("warehouse-us closed the connection")
     return {"rows": rows}
@@ -55,6 +56,7 @@ async def reserve_stock(order: int) -> dict[str, Any]:
 
 
 async def charge_card(order: int, cents: int) -> dict[str, Any]:
+    logging.getLogger("payments").warning("charging %s cents", cents)
     await asyncio.sleep(0.2)
     if order not in _refused:
         _refused.add(order)
@@ -114,13 +116,17 @@ def fill_runs(served: Served) -> dict[str, str]:
             if ago:
                 await pipelines.signal(run, "numbers-ok", by="ann")
                 await pipelines.wait(run, 60)
-        full = AnyOf((QueueSize("parcels", 40), Waited("parcels", 4 * 3_600_000)))
+        now = jobs.site.timer.now_unix_ms()
+        full = AnyOf((QueueSize("parcels", 40), Waited("parcels", 900_000)))
         gate = Gate("truck", full, "parcels", note="The truck leaves when it is full")
         await GateStore(jobs.client, jobs.places).set(gate)
         await jobs.enqueue_many(
-            NewJob("parcels", Job("print_label", {"order": n})) for n in range(27)
+            NewJob("parcels", Job("print_label", {"order": n}, created_unix_ms=now))
+            for n in range(27)
         )
-        return run, await jobs.enqueue(QUEUE, Job("fulfil", {"order": 4714}, backoff=SOON))
+        return run, await jobs.enqueue(
+            QUEUE, Job("fulfil", {"order": 4714}, backoff=SOON, created_unix_ms=now)
+        )
 
     async def has_settled(jobs: JobStore) -> bool:
         running = await PipelineStore(jobs.client, jobs.places).list()

@@ -7,6 +7,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal
+from coord.workers.gates import Gate, GateStore, QueueSize
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.times import dues
 from tests.workers.console.served import IN_BROWSER, serving
@@ -50,8 +51,7 @@ def test_a_push_is_moved_to_tuesdays_at_five(shop, page):
     page.click("button", "Clear")
     page.wait_for("aside", "Choose at least one day")
     page.click(".toggles button", "Tue")
-    page.tab_to("[name=time]")
-    page.press("0500P")
+    page.choose("[name=time]", "17:00")
     page.wait_for("aside", "At 17:00 on Tuesday")
     page.click("form button", "Save")
     page.wait_for("dialog td:not(.after)", "At 09:30")
@@ -75,7 +75,7 @@ def test_typed_fields_change_nothing_that_they_cannot_express(shop, page):
     schedules(shop, "set", Schedule("odd", Job("push", args), rule))
     page.open(f"{shop.address}/schedules/odd")
     page.wait_for("form", "cannot be picked")
-    page.wait_for(".argument", "Title JSON")
+    page.wait_for(".argument", "Title · JSON")
     page.choose("select[name='args.audience']", '"staff"')
     page.type("[name='args.discount_percent']", "1,5")
     page.click("form button", "Save")
@@ -88,6 +88,24 @@ def test_typed_fields_change_nothing_that_they_cannot_express(shop, page):
     saved = schedules(shop, "find", "odd").schedule
     assert saved.job.args == args | {"audience": "staff", "discount_percent": 2**60 + 1}
     assert saved.rule == rule
+
+
+@pytest.mark.slow
+def test_monthly_days_and_an_interval_are_picked_in_the_zone_of_the_schedule(shop, page):
+    schedules(shop, "set", Schedule("kinds", Job("push", OFFER), Cron("30 9 * * *", ZONE)))
+    page.open(f"{shop.address}/schedules/kinds")
+    page.choose("[name=type]", "monthly")
+    page.click(".toggles button", "15")
+    page.click("button", "Add a time")
+    page.choose("[aria-label='Time 2']", "17:30")
+    page.confirm("form button", "Save")
+    page.wait_for(".history", "2. set")
+    assert schedules(shop, "find", "kinds").schedule.rule == Cron("30 9,17 15 * *", ZONE)
+    page.choose("[name=type]", "every")
+    page.choose("[name=unit]", "weeks")
+    page.choose("[name=anchor]", "2020-01-07T17:00")
+    page.confirm("form button", "Save")
+    page.wait_for(".facts", "Every 7 d from 2020-01-07T17:00:00+01:00")
 
 
 def test_the_pickers_take_only_rules_that_they_give_back_with_the_same_due_times(shop, page):
@@ -134,6 +152,7 @@ def test_last_week_runs_again_and_the_right_day_is_approved(shop, page):
     assert page.complaints() == []
 
 
+@pytest.mark.slow
 def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
     job = JobTemplate("load", {"table": "orders_us"}, QUEUE, backoff=SOON)
     stages = (
@@ -155,20 +174,37 @@ def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
     page.wait_for(".lane[aria-current]", "orders_us")
 
 
+@pytest.mark.slow
 def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     job = shop.do(lambda jobs: jobs.enqueue(QUEUE, Job("fulfil", {"order": 7}, backoff=SOON)))
-    page.open(f"{shop.address}/jobs/{job}")
+    page.open(f"{shop.address}/jobs?text={job}")
+    page.wait_for("td", "waits for signal packed")
+    page.click("td a", "fulfil")
+    page.type("[aria-label='Value for @wait.packed#1']", "12")
+    page.confirm("button", "Send")
+    page.wait_for(".details .bad", "refused a signal")
     page.type("[aria-label='Value for @wait.packed#1']", "box 12")
     page.confirm("button", "Send")
     page.wait_for("h1", "done")
     page.wait_for(".details pre", "box 12")
     page.click(".lane", "2 attempts")
-    for text in ('"order": 7', "pay_83f1", "the bank did not answer"):
+    for text in ('"order": 7', "pay_83f1", "the bank did not answer", "charging 4200"):
         page.wait_for(".details pre", text)
     page.click(".lane", "Start print_label")
     page.click(".details li a")
     page.wait_for("h1", "print_label")
     assert page.complaints() == []
+
+
+@pytest.mark.slow
+def test_a_gate_shows_its_batch_filling(shop, page):
+    gate = Gate("truck", QueueSize("parcels", 5), "parcels")
+    shop.do(lambda jobs: GateStore(jobs.client, jobs.places).set(gate))
+    page.open(f"{shop.address}/gates/truck")
+    for count in (1, 2):
+        shop.do(lambda jobs: jobs.enqueue("parcels", Job("ship")))
+        page.wait_for(".batch", f"{count} of 5")
+        assert page.run("return document.querySelectorAll('.batch .filled').length") == count
 
 
 def test_no_edge_of_the_graph_crosses_a_box(shop, page):

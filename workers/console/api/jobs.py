@@ -298,6 +298,7 @@ def job_row(found: JobStatus) -> dict[str, Any]:
         "created_unix_ms": found.created_unix_ms,
         "due_unix_ms": job.due_unix_ms % UNIX_MS_MAX if job and found.state is State.LATER else 0,
         "ended_unix_ms": ending.ended_unix_ms if ending else 0,
+        "signals": list(job.signals) if job and found.state is State.LATER else [],
         "why": why_in_short(found),
     }
 

@@ -6,6 +6,7 @@ import { isObject, parseObject } from "./schedule_draft.js";
 
 const isText = (pattern) => (value) => typeof value === "string" && pattern.test(value);
 const isLine = isText(/^[^\r\n]*$/);
+const isEncoded = isText(/^@encoded\(/);
 const withSeconds = (text) => text.replace(/(^|T)\d\d:\d\d$/, "$&:00");
 
 /** Read a number that matches a pattern; integers stay exact. */
@@ -102,9 +103,10 @@ export function argumentFields(draft, group, parameters, onChange) {
 
   function field(object, { name, shape, required }, path) {
     const [isSet, value] = [Object.hasOwn(object, name), object[name]];
-    const declared = kindOf(shape === "any" ? UNDECLARED[typeof value] : shape);
-    const kind = typed.get(path)?.kind ?? (!isSet || declared.holds(value) ? declared : JSON_VALUE);
-    const text = typed.get(path)?.text ?? (!isSet || value === kind.empty ? "" : (kind.show ?? String)(value));
+    const declared = kindOf(shape === "any" && !isEncoded(value) ? UNDECLARED[typeof value] : shape);
+    const isShown = isSet && !isEncoded(value);
+    const kind = typed.get(path)?.kind ?? (!isShown || declared.holds(value) ? declared : JSON_VALUE);
+    const text = typed.get(path)?.text ?? (!isShown || value === kind.empty ? "" : (kind.show ?? String)(value));
     const oninput = ({ target: { value: text } }) => {
       try {
         object[name] = text ? (kind.read ?? String)(text) : kind.empty;
@@ -115,18 +117,19 @@ export function argumentFields(draft, group, parameters, onChange) {
       store();
     };
     const unset = (event) => {
-      event.target.parentElement.querySelector("[name]").focus();
-      event.target.parentElement.querySelector("[name]").value = "";
+      const input = event.currentTarget.parentElement.querySelector("[name]");
       delete object[name];
       typed.delete(path);
       store();
+      input.focus();
     };
     const fault = typed.get(path)?.fault;
-    const blank = value === null ? "none" : isSet || required ? "" : "default";
+    const blank = value === null || isEncoded(value) ? valueText(value) : isSet || required ? "" : "default";
     const properties = {
       name: `${group}.${path}`,
       oninput,
-      required: required && !isSet,
+      onchange: oninput,
+      "aria-required": required && "true",
       "aria-invalid": fault && "true",
     };
     return h(
@@ -135,7 +138,7 @@ export function argumentFields(draft, group, parameters, onChange) {
       h(
         "label",
         null,
-        h("span", null, labelOf(path), " ", h("small", null, kind.hint)),
+        h("span", null, labelOf(path), " ", h("small", null, kind.hint && `· ${kind.hint}`)),
         control(kind, text, blank, properties),
       ),
       isSet &&
@@ -188,6 +191,7 @@ export const labelOf = (name) =>
 
 /** A value for people. */
 export function valueText(value) {
+  if (isEncoded(value)) return "(encoded)";
   const words = new Map()
     .set(undefined, "not set")
     .set(null, "none")

@@ -3,7 +3,7 @@
 import { get, isAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { actionButton, badge, elapsedTime, emptyText, link, pageHeader, relativeTime } from "./components.js";
-import { formatNumber, plural } from "./format.js";
+import { formatNumber, localTimes, plural } from "./format.js";
 
 const SLOTS_MAX = 50;
 
@@ -96,25 +96,25 @@ function condition(verdict) {
     "li",
     { class: holds ? "holds" : "" },
     h("span", { class: "mark", role: "img", "aria-label": holds ? "holds" : "does not hold yet" }, holds ? "✓" : "○"),
-    words,
-    parts.length ? h("small", null, ` ${Math.min(value, target)} of ${target}`) : null,
-    at ? [" ", h("small", null, relativeTime(at))] : null,
-    by ? h("small", null, ` ${by}`) : null,
+    localTimes(words),
+    parts.length ? h("small", null, ` · ${value} of ${parts.length} met`) : null,
+    at ? h("small", null, " · ", relativeTime(at)) : null,
+    by ? h("small", null, ` · ${localTimes(by)}`) : null,
     parts.length ? h("ul", null, parts.map(condition)) : target > 1 && batch(value, target),
   );
 }
 
 /** A batch as it fills; a small one has a slot for each job. */
 function batch(value, target) {
+  const slots = Math.min(target, SLOTS_MAX);
   return h(
     "div",
     { class: "batch", "data-state": value < target ? "running" : "done" },
-    h("progress", {
-      value: Math.min(value, target),
-      max: target,
-      style: { "--slots": Math.min(target, SLOTS_MAX) },
-      "aria-hidden": "true",
-    }),
+    h(
+      "div",
+      null,
+      Array.from({ length: slots }, (_, at) => h("span", { class: (at + 1) * target <= value * slots && "filled" })),
+    ),
     h(
       "p",
       null,

@@ -68,8 +68,8 @@ export function view(job, { query }, { refresh, go, draw }) {
           h("h2", null, job.state === "dead" ? "Why it died" : "The last error"),
           h("pre", { tabindex: 0 }, coloured(cause)),
         )
-      : null,
-    currentState(job),
+      : blank(),
+    job.state === "later" && job.journal?.waits.length ? blank() : (currentState(job) ?? blank()),
     job.journal ? journal(job, query, refresh) : null,
     h(
       "div",
@@ -105,6 +105,9 @@ export function view(job, { query }, { refresh, go, draw }) {
         : null,
   ];
 }
+
+/** Keeps the journal in its place when the state changes, and so also what is typed into it. */
+const blank = () => h("span", { hidden: true });
 
 /** Where the job runs, or why it waits. */
 function currentState(job) {

@@ -354,9 +354,11 @@ function list(jobs, { draw, refresh }) {
         (job) =>
           job.state === "held"
             ? `on ${job.worker}`
-            : job.due_unix_ms
-              ? ["due ", relativeTime(job.due_unix_ms)]
-              : h("span", { class: "cause" }, job.why),
+            : job.signals.length
+              ? `waits for signal ${job.signals.join(" or ")}`
+              : job.due_unix_ms
+                ? ["due ", relativeTime(job.due_unix_ms)]
+                : h("span", { class: "cause" }, job.why),
       ],
       [h("span", { class: "hidden" }, "actions"), act, "acts"],
     ],

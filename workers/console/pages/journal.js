@@ -2,6 +2,7 @@
 
 import { absoluteTime, actionButton, badge, facts, jsonText, link, section } from "./components.js";
 import { h } from "./dom.js";
+import { localTimes } from "./format.js";
 import { parseJson } from "./json.js";
 import { logText } from "./log.js";
 import { detail, timeAxis } from "./time_axis.js";
@@ -31,9 +32,10 @@ export function journal(job, query, refresh) {
   const keyOf = (row) => `${row.name} ${row.started_unix_ms}`;
   const selected =
     rows.find((row) => keyOf(row) === query.get("step")) ?? rows.findLast((row) => row.can_answer) ?? rows.at(-1);
-  const act = (label, action, body, question) =>
-    actionButton(label, `/api${page}/${action}`, body, { question, onDone: refresh });
+  const act = (label, action, body, question, done = undefined) =>
+    actionButton(label, `/api${page}/${action}`, body, { question, done, onDone: refresh });
   const resolve = (label, choice, question) => choices.includes(choice) && act(label, "resolve", { choice }, question);
+  const unlessOffered = (command, signal) => (rows.some((row) => row.signal === signal) ? "" : command);
   const axisRow = (row) => ({
     key: keyOf(row),
     path: `${page}?${query.has("full") ? "full&" : ""}step=${encodeURIComponent(keyOf(row))}`,
@@ -57,7 +59,9 @@ export function journal(job, query, refresh) {
       h(
         "ul",
         { class: "reasons" },
-        waits.map((text) => h("li", null, text)),
+        waits.map((text) =>
+          h("li", null, localTimes(text.replace(/: coord job signal \S+ (\S+) VALUE$/, unlessOffered))),
+        ),
       ),
       h(
         "div",
@@ -124,7 +128,7 @@ function details(job, row, act) {
       ["Until", row.status === "waiting" && absoluteTime(row.due_unix_ms)],
       ["By", row.by],
     ),
-    h("p", null, row.error.includes(row.note) ? "" : row.note),
+    h("p", { class: row.signal && "bad" }, row.error.includes(row.note) ? "" : row.note),
     actions(job, row, act),
     detail("Arguments", row.arguments !== null && jsonText(row.arguments)),
     children.length
@@ -151,7 +155,13 @@ function actions(job, row, act) {
     return parsed(field.value);
   };
   const send = row.signal
-    ? act("Send", "signal", () => ({ signal: row.signal, value: value() }), `Send the signal ${row.signal}?`)
+    ? act(
+        "Send",
+        "signal",
+        () => ({ signal: row.signal, value: value() }),
+        `Send the signal ${row.signal}?`,
+        "The signal is sent. If the function refuses its value, the wait says why.",
+      )
     : isIdle &&
       row.can_answer &&
       act("Answer", "answer", () => ({ step: row.name, value: value() }), `Set the result of ${row.name}?`);

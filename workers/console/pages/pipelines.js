@@ -32,7 +32,10 @@ export function view({ running, ended, text }, _route, { go }) {
   });
   return [
     pageHeader("Pipelines"),
-    running.pipelines.length ? list("Oldest first", running.pipelines) : emptyText("No pipeline is running."),
+    section(
+      "Running",
+      running.pipelines.length ? list("Oldest first", running.pipelines) : emptyText("No pipeline is running."),
+    ),
     running.after ? link(`/pipelines?running=${running.after}`, "More running pipelines →") : null,
     section(
       "Ended",
@@ -65,7 +68,11 @@ function list(caption, pipelines) {
             "span",
             { class: "steps" },
             Object.entries(each.stages).map(([name, stage]) =>
-              h("span", { "data-state": stage.state, title: `${name}: ${stage.state}` }, name),
+              h(
+                "span",
+                { "data-state": stage.state === "open" ? "running" : stage.state, title: `${name}: ${stage.state}` },
+                name,
+              ),
             ),
           ),
       ],

@@ -9,7 +9,6 @@ import { pageOf } from "./runs.js";
 
 const MARKS = { done: "✓", failed: "✕", running: "•", gate: "!", waiting: "", cancelled: "–" };
 const WORDS = { gate: "waits at its gate", missing: "no run recorded" };
-const NARROW = matchMedia("(max-width: 56rem)");
 let lastShown = ""; // today if empty
 let period = { first: "", last: "" }; // to run again
 
@@ -19,7 +18,7 @@ export function resetGrid() {
 }
 
 /** The query for the days that are shown. */
-export const gridQuery = () => `days=${NARROW.matches ? 7 : 21}&last=${lastShown}`;
+export const gridQuery = () => `last=${lastShown}`;
 
 export function runGrid(schedule, { stages, days }, backfill, { draw, refresh }) {
   const path = `/api/schedules/${schedule.name}/backfill`;
@@ -239,6 +238,6 @@ function backfillForm(path, today, choose, refresh) {
         "data-own": true,
       }),
     ),
-    h("button", { class: "strong" }, "Backfill these days"),
+    h("button", { class: period.first && "strong" }, "Backfill these days"),
   );
 }

@@ -4,13 +4,22 @@ import { h } from "./dom.js";
 import { actionButton, badge, emptyText, link, section, table } from "./components.js";
 import { formatShortDuration } from "./format.js";
 
+const RUNS_SHOWN = 7;
 const CAUSES = { due: "", run: "run by hand", backfill: "backfill", buffered: "after the previous run" };
 
 /** The page of the job or pipeline that a schedule has started. */
 export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
 
-export const runList = (at, runs, refresh) =>
-  section("Runs", runs.length ? runTable(at, runs, refresh) : emptyText("It has not run yet."));
+/** The runs, given oldest first; all but the newest are folded. */
+export function runList(at, runs, refresh) {
+  if (!runs.length) return section("Runs", emptyText("It has not run yet."));
+  const earlier = runs.slice(0, -RUNS_SHOWN);
+  return section(
+    "Runs",
+    runTable(at, runs.slice(-RUNS_SHOWN), refresh),
+    earlier.length > 0 && h("details", null, h("summary", null, "Earlier runs"), runTable(at, earlier, refresh)),
+  );
+}
 
 /** Whether a run comes from "Run now", so that its time is no due time of the rule. */
 const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;

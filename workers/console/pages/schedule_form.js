@@ -112,7 +112,7 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
     mayEdit
       ? h(
           "div",
-          { class: "submit", "data-key": "submit" },
+          { class: draft.isEdited ? "submit unsaved" : "submit", "data-key": "submit" },
           field("Reason, for the history", "why"),
           h("button", { class: "strong" }, schedule.isNew ? "Create" : "Save"),
           draft.isEdited && h("button", { type: "button", onclick: onDiscard }, "Discard changes"),
@@ -133,7 +133,7 @@ function controlsOf(draft, onChange) {
       "label",
       { "data-key": properties.name },
       label,
-      h(tag, { oninput, autocomplete: "off", spellcheck: "false", ...properties }, content),
+      h(tag, { oninput, onchange: oninput, autocomplete: "off", spellcheck: "false", ...properties }, content),
     );
   return {
     field: (label, name, more = {}) => labelled(label, "input", { name, value: fields[name], ...more }),

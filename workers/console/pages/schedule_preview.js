@@ -38,7 +38,7 @@ export function comparison({ before, after, changes, warnings }, isPaused) {
     h("tr", null, h("th", { scope: "row" }, label), before && h("td", null, old), h("td", { class: "after" }, fresh));
   const change = ({ setting, before: old, after: fresh }) => {
     const words = setting === "overlap" ? (each) => OVERLAP[each] : valueText;
-    const text = words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
+    const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
     return row(labelOf(setting.replace(/^args\./, "")), text(old), text(fresh));
   };
   const isMoved = toJson(before) !== toJson(after) || changes.some((each) => IN_RULE_WORDS.includes(each.setting));

@@ -47,7 +47,10 @@ export function view(data, _route, { refresh, go }) {
     tabs("Views of the schedules", Object.entries(VIEWS).map(tab)),
     data.schedules && list(data.schedules, refresh),
     data.hours && byHour(data.hours),
-    data.month && byDay(data, go),
+    data.month && [
+      byDay(data, go),
+      h("p", { class: "quiet" }, "These due times are still to come. Past runs are on the page of each schedule."),
+    ],
   ];
 }
 
@@ -84,7 +87,7 @@ function list(schedules, refresh) {
         "By next due time",
         [
           ["schedule", (each) => [link(`/schedules/${each.name}`, each.name), driftMark(each.declared)]],
-          ["runs", (each) => each.runs],
+          ["runs", (each) => h("code", null, each.runs)],
           ["rule", (each) => each.rule_words],
           [
             "next",

@@ -57,17 +57,23 @@ function layOut(stages) {
     columns[depthOf(node)] ??= [];
     columns[node.depth].push(node);
   }
-  const heightOf = (column) => column.reduce((sum, node) => sum + node.height + GAP.y, 0);
-  const height = Math.max(...columns.map(heightOf));
-  const pull = (node) => node.before.reduce((sum, each) => sum + each.y / node.before.length, 0); // avoids crossings
-  for (const [depth, column] of columns.entries()) {
-    let top = (height - heightOf(column) + GAP.y) / 2;
-    for (const node of column.sort((a, b) => pull(a) - pull(b))) {
-      Object.assign(node, { x: depth * (BOX.width + GAP.x), y: top + node.height / 2 });
-      top += node.height + GAP.y;
-    }
-  }
+  for (const column of columns) stack(column);
+  const top = Math.min(...columns.map(([first]) => first.y - first.height / 2)) - GAP.y / 2;
+  for (const node of columns.flat()) Object.assign(node, { x: node.depth * (BOX.width + GAP.x), y: node.y - top });
+  const height = Math.max(...columns.flat().map((node) => node.y + node.height / 2)) + GAP.y / 2;
   return { boxes: [...boxes.values()], edges, width: columns.length * (BOX.width + GAP.x) - GAP.x, height };
+}
+
+/** Place the nodes of a column as near to the height of their sources as they fit, which avoids crossings. */
+function stack(column) {
+  const wanted = (node) => node.before.reduce((sum, each) => sum + each.y / node.before.length, 0);
+  let [free, excess] = [-Infinity, 0];
+  for (const node of column.sort((a, b) => wanted(a) - wanted(b))) {
+    node.y = Math.max(wanted(node), free + node.height / 2);
+    free = node.y + node.height / 2 + GAP.y;
+    excess += node.y - wanted(node);
+  }
+  for (const node of column) node.y -= excess / column.length;
 }
 
 function pathThrough(nodes) {

@@ -66,6 +66,8 @@ export function timeAxis(rows) {
       { class: "key" },
       sample("span", "done", "ran"),
       sample("span", "failed", "failed"),
+      all.some((row) => row.spans.some((span) => span.state === "retried" && !span.isWait)) &&
+        sample("span", "retried", "ran, with retries"),
       sample("span wait", "later", "waited"),
       scale.cuts.length > 0 && sample("cut", null, "a long wait, drawn shorter"),
     ),
@@ -74,7 +76,7 @@ export function timeAxis(rows) {
 
 /** The clocks of two machines can disagree, so a span may seem to end before it begins. */
 const spansOf = (row) =>
-  row.spans.filter((span) => span?.from).map((span) => ({ ...span, to: Math.max(span.from, span.to) }));
+  row.spans.filter((span) => span.from).map((span) => ({ ...span, to: Math.max(span.from, span.to) }));
 
 /** From the first work to the last; the wait if there was none. */
 function lengthText(spans) {
