@@ -365,25 +365,25 @@ class Frames:
     def __init__(self) -> None:
         self._buffer = bytearray()
 
-    def feed(self, data: bytes) -> Iterator[bytes]:
+    def feed(self, data: bytes) -> Iterator[bytearray]:
         """Yield the messages that this data completes.
 
         Raises:
             FramingError: a length above the limit.
         """
-        self._buffer += data
-        at, end = 0, len(self._buffer)
+        buffer, read_length, length_bytes = self._buffer, _LENGTH.unpack_from, _LENGTH.size
+        buffer += data
+        at, end = 0, len(buffer)
         bodies = []
-        while end - at >= _LENGTH.size:
-            (size_bytes,) = _LENGTH.unpack_from(self._buffer, at)
+        while (start := at + length_bytes) <= end:
+            (size_bytes,) = read_length(buffer, at)
             if size_bytes > MESSAGE_BYTES_MAX:
                 raise FramingError(f"{size_bytes} bytes; {MESSAGE_BYTES_MAX} are allowed")
-            if end - at - _LENGTH.size < size_bytes:
+            if start + size_bytes > end:
                 break
-            at += _LENGTH.size
-            bodies.append(bytes(self._buffer[at : at + size_bytes]))
-            at += size_bytes
-        del self._buffer[:at]
+            at = start + size_bytes
+            bodies.append(buffer[start:at])
+        del buffer[:at]
         return iter(bodies)
 
 

@@ -80,7 +80,7 @@ class Connections:
             body_here.reset(body)
             self._by_loop[loop] = entering
         try:
-            return (await outlasting(entering)).store
+            return (entering.result() if entering.done() else await outlasting(entering)).store
         except BaseException:
             if entering.done() and self._by_loop.get(loop) is entering:
                 del self._by_loop[loop]

@@ -81,6 +81,14 @@ class RunTimes:
         known = None if self._all_us == float("inf") else self._all_us
         self._all_us = _mean(known, took_us, count)
 
+    def record_all(self, answers: Sequence[Answer]) -> None:
+        """Add the run times of attempts."""
+        times_us: defaultdict[str, list[int]] = defaultdict(list)
+        for held, outcome in answers:
+            times_us[held.job.name].append(outcome.took_us)
+        for name, each in times_us.items():
+            self.record(name, sum(each) / len(each), len(each))
+
     def depth(self, name: str) -> int:
         """Return how many jobs a child may have that runs a job of this name; 1 or more."""
         mean_us = self._by_name_us.get(name)
@@ -439,15 +447,17 @@ class ChildPool:
         loads = sorted((len(child.assigned), at, child) for at, child in enumerate(ready))
         while loads:
             load, at, child = loads[0]
-            if child not in depths:
+            if not load:
+                free -= 1
+                depths[child] = own_depth if free >= 0 else 0
+            elif child not in depths:
                 names = {held.job.name for held in child.assigned.values()}
-                depths[child] = min(map(self._depth, {job.name, *names}))
-                if load and load >= depths[child] // 2:
-                    return  # it is refilled when it is half empty, which needs fewer messages
-            if own_depth < depths[child]:
+                depth = min(own_depth, *map(self._depth, names))
+                # It is refilled only when it is half empty, which needs fewer messages.
+                depths[child] = depth if load < depth // 2 else 0
+            elif own_depth < depths[child]:
                 depths[child] = own_depth
-            free -= not load
-            if load >= depths[child] or (free < 0 and not load) or self._limit_reached(child):
+            if load >= depths[child] or self._limit_reached(child):
                 return
             yield child
             heapq.heapreplace(loads, (load + 1, at, child))
@@ -572,12 +582,10 @@ class ChildPool:
         now_unix_ms = self._timer.now_unix_ms()
         if not child.concurrent and (head := child.head) is not None:
             self._start_clock(head, now_unix_ms)
-        times_us: defaultdict[str, list[int]] = defaultdict(list)
         outdated: list[HeldJob] = []
         must_retire = self._limit_reached(child) and not child.assigned
         for held, outcome in answers:
             held.started_unix_ms = held.started_unix_ms or now_unix_ms
-            times_us[held.job.name].append(outcome.took_us)
             if held.clocks:
                 held.stop_clocks()
             if type(held) is HeldCall:
@@ -586,16 +594,18 @@ class ChildPool:
                 must_retire |= outcome.replace
                 if outcome.is_misfit and self._is_outdated(child, held.job):
                     outdated.append(held)
-        for name, each in times_us.items():
-            self._pace.record(name, sum(each) / len(each), len(each))
+        self._pace.record_all(answers)
         if must_retire or outdated:
             self._retire(child)
         elif self._settings.child_memory_bytes_max and not child.retiring:
             held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
             self._retire_if_grown(child, held, outcome.rss_bytes)
-        # The refusal of outdated code would count against the newer, which would never get the job.
-        self._notify_ended([each for each in answers if each[0] not in outdated])
-        self._return(outdated)
+        if outdated:
+            # Their refusal would count against the newer code, which would then never get them.
+            self._notify_ended([each for each in answers if each[0] not in outdated])
+            self._return(outdated)
+        else:
+            self._notify_ended(answers)
 
     def _is_outdated(self, child: ChildProcess, job: Job) -> bool:
         """Whether a later child has imported another declaration of the job's function."""

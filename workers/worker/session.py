@@ -314,7 +314,8 @@ class WorkerSession:
             self._gatherer.recheck()
         self._fetcher.update_waits(source)
         self._dispatcher.dispatch()
-        self._committer.flush_soon()
+        if self._fetcher.is_active:
+            self._committer.flush_soon()
 
     def _accept(self, queue: str, fetched: Fetched) -> list[HeldJob]:
         """Hold the claimed jobs, and return those that are new.

@@ -14,7 +14,7 @@ import math
 import re
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
+from collections.abc import Callable, Iterator, MutableMapping, Sequence
 from datetime import UTC, datetime
 from itertools import groupby
 from operator import attrgetter
@@ -100,9 +100,9 @@ class WorkerCounters:
             since_unix_ms = max(held.job.created_unix_ms, held.job.due_unix_ms)
             self.wait_times.observe(max(0, held.started_unix_ms - since_unix_ms) / 1000, count)
 
-    def time_all(self, jobs: Iterable[HeldJob], ended_unix_ms: int) -> None:
+    def time_all(self, jobs: Sequence[HeldJob], ended_unix_ms: int) -> None:
         """Record the times of attempts that have ended together."""
-        for _, (first, *others) in groupby(jobs, _reported_facts):
+        for _, (first, *others) in groupby(jobs, _reported_facts if len(jobs) > 1 else None):
             self.time(first, ended_unix_ms, 1 + len(others))
 
     def count(
@@ -138,7 +138,7 @@ class WorkerCounters:
             self.snoozed += 1
 
 
-def group_alike(results: Iterable[Settlement]) -> Iterator[tuple[list[HeldJob], Verdict, Settled]]:
+def group_alike(results: Sequence[Settlement]) -> Iterator[tuple[list[HeldJob], Verdict, Settled]]:
     """Yield jobs with the result of the first: several if they are like successes in a row."""
     stored, done = Settled.DONE, State.DONE
 
@@ -148,7 +148,7 @@ def group_alike(results: Iterable[Settlement]) -> Iterator[tuple[list[HeldJob], 
             return verdict.ending.ended_unix_ms, _reported_facts(held)
         return held
 
-    for _, group in groupby(results, likeness):
+    for _, group in groupby(results, likeness if len(results) > 1 else None):
         alike = list(group)
         yield [held for held, _, _ in alike], *alike[0][1:]
 
