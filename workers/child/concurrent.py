@@ -207,9 +207,9 @@ class ConcurrentRunner:
         if soft_limit_ms := attempt.job.soft_limit_ms:
             loop = asyncio.get_running_loop()
             alarm = loop.call_later(soft_limit_ms / 1000, self._reach_soft_limit, run)
-        _, task = self._running[run]
         self._answer(attempt, await self._outcome(attempt))
-        task.remove_done_callback(self._answer_for)
+        if (task := asyncio.current_task()) is not None:
+            task.remove_done_callback(self._answer_for)
         if alarm is not None:
             alarm.cancel()
 

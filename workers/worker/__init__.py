@@ -6,6 +6,7 @@ fetcher, offers         claim jobs, or have them assigned while idle
 gatherer                collects the jobs of batch functions
 dispatcher, child_pool  run claimed jobs in child processes
 launcher                starts those processes, or has them forked (`forked_transport`)
+read_pause              lets the answers of a busy child collect
 settlement, committer   turn outcomes into transactions, and send them
 canceller, shutdown     end jobs early
 """

@@ -46,6 +46,7 @@ from coord.workers.child_protocol import (
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import Answer, HeldJob
 from coord.workers.worker.loop_watch import LoopAction, LoopWatch
+from coord.workers.worker.read_pause import PAUSE_JOBS_MIN, ReadPause
 
 log = structlog.get_logger("workers")
 
@@ -53,8 +54,6 @@ log = structlog.get_logger("workers")
 _ANSWERS, _OUTPUT = 1, 2  # file descriptors of the child
 EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
 DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
-COLLECT_S = 0.001  # for so long the answers of a child collect in their pipe,
-COLLECT_JOBS_MIN = 32  # if it has so many jobs left to run meanwhile
 
 
 class ChildOwner(Protocol):
@@ -128,7 +127,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self._frames = Frames()
         self._transport: asyncio.SubprocessTransport | None = None
         self._stdin: asyncio.WriteTransport | None = None
-        self._paused: asyncio.ReadTransport | None = None
+        self._pause: ReadPause | None = None
         self._imported = asyncio.Event()
         self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -254,31 +253,30 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         """See asyncio.SubprocessProtocol."""
+        overtaking = self._pause.output if self._pause else None
         if fd == _OUTPUT:
             self.output.add(data)
+            if overtaking is not None:
+                overtaking.add(data)
             self._echo.write(escaped_for(sys.stderr, data))
             return
         try:
             self._receive(data)
         except (FramingError, msgspec.MsgspecError) as error:
             self.kill(f"it sent invalid data: {error}")
+        self._pause = None
+        if overtaking is not None and not self.output.written:  # the answers have cleared it
+            self.output = overtaking
         if self.retiring:
             self.retire()
-        elif not self.concurrent and len(self.assigned) >= COLLECT_JOBS_MIN:
-            self._collect_answers()
+        elif not self.concurrent and len(self.assigned) >= PAUSE_JOBS_MIN:
+            self._pause_reading()
 
-    def _collect_answers(self) -> None:
-        """Stop reading for a moment: waking for each answer costs more than a short job."""
+    def _pause_reading(self) -> None:
         assert self._transport is not None
         if self._transport.get_returncode() is None:
-            self._paused = cast(asyncio.ReadTransport, self._transport.get_pipe_transport(_ANSWERS))
-            self._paused.pause_reading()
-            asyncio.get_running_loop().call_later(COLLECT_S, self._resume_reading)
-
-    def _resume_reading(self) -> None:
-        paused, self._paused = self._paused, None
-        if paused is not None and not paused.is_closing():
-            paused.resume_reading()
+            answers = self._transport.get_pipe_transport(_ANSWERS)
+            self._pause = ReadPause(cast(asyncio.ReadTransport, answers))
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
         """See asyncio.SubprocessProtocol. A living child that cannot answer any more is killed."""
@@ -290,7 +288,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """See asyncio.SubprocessProtocol. Processes started by its jobs may hold its pipes open."""
         assert self._transport is not None
         self._end_group(self._transport.get_pid())
-        self._resume_reading()
+        if self._pause is not None:
+            self._pause.end()  # its last answers must be read before the pipes are closed
         asyncio.get_running_loop().call_later(DRAIN_S, self._close_pipes)
 
     def _close_pipes(self) -> None:
