@@ -31,7 +31,7 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "unpacked-keys",
         limits.UNPACKED_KEYS,
-        "Beyond this number of keys, idle ones are compressed in memory; 0 for never.",
+        "Beyond this number of keys, idle ones are compressed and kept on disk; 0 for never.",
     ),
     (
         "memory-bytes",
