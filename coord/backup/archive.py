@@ -11,6 +11,7 @@ A part contains bytes of a snapshot as `coord snapshot save` writes it; all othe
 """
 
 import hashlib
+import os
 import re
 import zlib
 from collections.abc import Collection, Iterator
@@ -24,6 +25,7 @@ from coord.process.directory_sync import sync_directory_at
 from coord.protocol.codec import Codec
 from coord.recipes.blobs import BlobStore
 from coord.recipes.errors import StorageMisconfigured, Undecodable
+from coord.wal.identity import IDENTITY_NAME
 from coord.workers.codecs.encryption import Encryption
 
 _MAGIC = b"coordbak"
@@ -56,11 +58,16 @@ class Archive:
         self.place = re.sub(r"(?<=://)[^/]*@", "", place)
         """The absolute path, or the URL without credentials."""
         self._blobs = BlobStore(place, file_mode=0o600)
-        self._cipher = None if key is None else Encryption({1: key})
+        try:
+            self._cipher = None if key is None else Encryption({1: key})
+        except Misuse:
+            raise _misuse("the key must be 32 bytes, as from `openssl rand -base64 32`") from None
 
     def set_up(self) -> None:
         """Create the folder if it is missing, but not its parents, and mark it for writing."""
-        if self._folder is not None and not self._folder.exists():
+        if self._folder is not None and os.path.exists(self._folder / IDENTITY_NAME):
+            raise _misuse(f"{self.place} is the data folder of a member; use another disk")
+        if self._folder is not None and not os.path.exists(self._folder):
             try:
                 self._folder.mkdir(mode=0o700, exist_ok=True)
                 sync_directory_at(self._folder.parent)

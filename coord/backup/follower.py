@@ -123,12 +123,14 @@ class Follower:
         """Save the new entries, at least up to `index`."""
         while True:
             reply = self._next_entries(position)
-            is_due = is_restorable and abs(reply.unix_ms - self._published_ms) >= _PUBLISH_MS
+            is_last = position.end.last + len(reply.payloads) >= index
+            is_old = abs(reply.unix_ms - self._published_ms) >= _PUBLISH_MS
+            is_due = is_restorable and is_last and is_old
             if reply.payloads or is_due:
                 self._save_entries(position, reply)
             if is_due or (is_restorable and self._unpublished_bytes >= _PUBLISH_BYTES):
                 self._publish(position.end)
-            if position.end.last >= index:
+            if is_last:
                 return
 
     def _next_entries(self, position: _Position) -> LogReply:

@@ -37,17 +37,25 @@ class _Write:
 
 
 def copy_prefix(
-    snapshot: Iterable[bytes], client: Client, prefix: bytes, *, overwrite: bool, dry_run: bool
+    snapshot: Iterable[bytes],
+    client: Client,
+    prefix: bytes,
+    *,
+    overwrite: bool,
+    dry_run: bool,
+    with_leases: bool,
 ) -> Copied:
     """Write the keys that begin with `prefix` and are missing; with `overwrite`, all of them.
 
     A claim cannot be recreated, so a claimed key counts under the name it was claimed from, unless
     it is still claimed. Users and roles are left out. The keys go in many transactions: after an
     error, some are written, and the call can be repeated.
+
+    Without `with_leases`, all leases count as ended: in another cluster their ids mean others.
     """
     copied = Copied()
     for lease, writes in _writes_by_lease(snapshot, prefix, overwrite):
-        if lease and client.time_to_live(lease).remaining_ms < 0:
+        if lease and (not with_leases or client.time_to_live(lease).remaining_ms < 0):
             copied.expired += len(writes)
             continue
         for some in _transactions(writes):

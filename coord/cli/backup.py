@@ -150,6 +150,11 @@ def verify(
 @click.option("--prefix", type=BYTES, required=True, help="Copy the keys that begin with this.")
 @point_options
 @click.option("--overwrite", is_flag=True, help="Also replace keys that exist in the cluster.")
+@click.option(
+    "--other-cluster",
+    is_flag=True,
+    help="Allow a cluster that is not in the backup. Keys with a lease are then left out.",
+)
 @click.option("--dry-run", is_flag=True, help="Only count the keys.")
 @write_out()
 @with_client
@@ -161,6 +166,7 @@ def copy(
     revision: int | None,
     encryption_key_file: Path | None,
     overwrite: bool,
+    other_cluster: bool,
     dry_run: bool,
     form: Format,
 ) -> None:
@@ -173,9 +179,18 @@ def copy(
     Example:
         coord backup copy backups --prefix config/ --dry-run
     """
-    point = restore_point(open_archive(place, encryption_key_file), until, revision)
+    archive = open_archive(place, encryption_key_file)
+    is_known = client.status().cluster in {span.end.cluster for span in replay.list_spans(archive)}
+    if not (is_known or other_cluster):
+        raise click.UsageError(
+            f"{archive.place} is not a backup of this cluster; check the endpoints, or confirm "
+            "with --other-cluster"
+        )
+    point = restore_point(archive, until, revision)
     snapshot = point.store.snapshot()
-    copied = copy_prefix(snapshot, client, prefix, overwrite=overwrite, dry_run=dry_run)
+    copied = copy_prefix(
+        snapshot, client, prefix, overwrite=overwrite, dry_run=dry_run, with_leases=is_known
+    )
     if not any(attrs.astuple(copied)):
         raise coord.NotDone(
             f"{point_text(point)} has no key with this prefix; check it, or choose an earlier "

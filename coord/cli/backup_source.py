@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from coord.backup.replay import Restored
 
 R = TypeVar("R")
+_DAYS_MAX = 1000 * 365
 _RAW_KEY_BYTES = 32
 _KEY_FILE_BYTES_MAX = 1024
 
@@ -83,7 +84,9 @@ def restore_point(archive: "Archive", until: str | None, revision: int | None) -
         return restore(archive, revision=revision)
     if revision is not None:
         raise click.UsageError("give --until or --revision, not both")
-    since_epoch = max(moment(until, "--until") - EPOCH, timedelta(0))
+    since_epoch = moment(until, "--until") - EPOCH
+    if not 0 <= since_epoch.days < _DAYS_MAX:
+        raise click.UsageError(f"--until {until!r}: too far from now")
     return restore(archive, until_unix_ms=since_epoch // timedelta(milliseconds=1))
 
 

@@ -22,6 +22,7 @@ from coord.protocol import limits
 from coord.protocol import requests as op
 from coord.protocol.frames import ReadFrame
 from coord.simulation.cluster.harness import lone_node
+from coord.wal.identity import IDENTITY_NAME
 from coord.wal.spool import Spool
 
 GOLDEN = Path(__file__).parents[2] / "golden/backup-1.json"
@@ -311,6 +312,35 @@ def test_copy_brings_back_what_is_missing(cluster, archive):
     counts("--overwrite")
     assert get(b"key/0").value == b"secret"
     assert "no key with this prefix" in cluster.command(*copy, "--prefix=kye/").stderr
+
+
+def test_a_copy_into_another_cluster_is_confirmed_and_uses_no_lease(cluster, archive, monkeypatch):
+    cluster.write(op.LeaseGrant(60_000, 1), op.Put(b"key/leased", lease=1))
+    cluster.follower(archive).step()
+    monkeypatch.setattr(lone_node, "CLUSTER", lone_node.CLUSTER + 1)
+    other, copy = Cluster(), ("backup", "copy", archive.place, "--prefix=")
+    other.write(op.LeaseGrant(60_000, 1))
+    assert (other.command(*copy).exit_code, other.store.key_count) == (2, 0)
+    assert (other.command(*copy, "--other-cluster").exit_code, other.store.key_count) == (0, 4)
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("follow . --once", "data folder of a member"),
+        ("follow backup --once --retention=30", "as in 30d"),
+        ("verify backup --until=9999-12-31T23:59-05:00", "too far"),
+        ("verify backup --until=2026-01-01 --revision=2", "not both"),
+        (f"verify backup --encryption-key-file={IDENTITY_NAME}", "must be 32 bytes"),
+        ("status bakcup", "not a folder"),
+    ],
+)
+def test_mistakes_are_named(cluster, tmp_path, monkeypatch, line, cause):
+    monkeypatch.chdir(tmp_path)
+    Path(IDENTITY_NAME).touch()
+    result = cluster.command("backup", *line.split())
+    assert result.exit_code == 2
+    assert cause in result.stderr
 
 
 def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
