@@ -16,6 +16,7 @@ from coord.aliases import Duration
 from coord.workers.app.call import Call as JobCall
 from coord.workers.app.context import CancelSignal, Declaration, DurableContext, Linked, body_here
 from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult
+from coord.workers.app.lazy import lazy
 from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Question, Request, encode
@@ -136,6 +137,10 @@ class FlowBase(DurableContext):
     @cancelled.setter
     def cancelled(self, signal: CancelSignal) -> None:
         self._cancelled = signal
+
+    @lazy
+    def _cancelled(self) -> CancelSignal:
+        return self._running.cancelled
 
     @property
     def random(self) -> random.Random:
