@@ -21,6 +21,7 @@ PASSWORDS = SYSTEM + b"auth/password/"
 scram.unknown_user.
 """
 ROLES = SYSTEM + b"auth/role/"
+TOKENS = SYSTEM + b"auth/token/"
 USERS = SYSTEM + b"auth/user/"
 
 _FROM_KEY = b"\0"
@@ -43,6 +44,11 @@ def password_key(name: str) -> bytes:
     return PASSWORDS + name.encode()
 
 
+def token_key(name: str) -> bytes:
+    """Return the key of a named token's record."""
+    return TOKENS + name.encode()
+
+
 def is_system(key: bytes) -> bool:
     """Whether a key is internal."""
     return key.startswith(SYSTEM)
@@ -50,7 +56,8 @@ def is_system(key: bytes) -> bool:
 
 def whose(key: bytes) -> str:
     """Describe an internal key without its value, for example "user ann"."""
-    for place, what in ((PASSWORDS, "password of"), (ROLES, "role"), (USERS, "user")):
+    kinds = {PASSWORDS: "password of", ROLES: "role", TOKENS: "token", USERS: "user"}
+    for place, what in kinds.items():
         if key.startswith(place) and key != place:
             return f"{what} {key.removeprefix(place).decode(errors='backslashreplace')}"
     return ""

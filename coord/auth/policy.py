@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 import attrs
 
-from coord.auth.places import PASSWORDS, ROLES, STAMP, USERS
-from coord.auth.records import Role, User, Verifier, roles, stamps, users, verifiers
+from coord.auth.places import PASSWORDS, ROLES, STAMP, TOKENS, USERS
+from coord.auth.records import NamedToken, named_tokens, Role, User, Verifier, roles, stamps, users, verifiers
 from coord.auth.rights import NOBODY, Rights, rights_of
 from coord.auth.scram import unknown_user
 from coord.errors import ProtocolError
@@ -20,6 +20,8 @@ class Identity:
     edition: int = 0
     address: str = attrs.field(default="", eq=False)
     """Where the client connects from; set only for requests that are audited."""
+    token: NamedToken | None = attrs.field(default=None, eq=False, repr=False)
+    """The named token of the log-in; only the member with the connection knows it."""
 
 
 ANONYMOUS = Identity()
@@ -42,10 +44,12 @@ class Policy:
         self._users: dict[str, User] = {}
         self._roles: dict[str, Role] = {}
         self._verifiers: dict[str, Verifier] = {}
+        self._tokens: dict[str, NamedToken] = {}
         self._secret = b""
         self._rights: dict[str, Rights] = {}
         for kv in kvs:
             self._take(kv)
+        self._unrevoked = frozenset(self._tokens.values())
 
     def _take(self, kv: KeyValue) -> None:
         key, value = kv.key, kv.value
@@ -60,6 +64,8 @@ class Policy:
                 self._verifiers[key[len(PASSWORDS) :].decode()] = verifiers.decode(value)
             elif key.startswith(ROLES):
                 self._roles[key[len(ROLES) :].decode()] = roles.decode(value)
+            elif key.startswith(TOKENS):
+                self._tokens[key[len(TOKENS) :].decode()] = named_tokens.decode(value)
             elif key.startswith(USERS):
                 self._users[key[len(USERS) :].decode()] = users.decode(value)
         except (ProtocolError, UnicodeDecodeError):
@@ -76,8 +82,16 @@ class Policy:
         return () if user is None else user.roles
 
     def knows(self, identity: Identity) -> bool:
-        """Whether a log-in is valid: its user exists and was not created again since."""
+        """Whether a log-in is valid: its user is still the same, and its token is not revoked."""
+        if identity.token is not None and identity.token not in self._unrevoked:
+            return False
         return self.edition(identity.name) == identity.edition
+
+    def token(self, user: str, name: str) -> NamedToken | None:
+        """Return a named token; None unless it is valid for this user."""
+        found = self._tokens.get(name)
+        is_valid = found and (found.user, found.edition) == (user, self.edition(user))
+        return found if is_valid else None
 
     def rights(self, identity: Identity) -> Rights:
         """Return the current rights of a log-in; none if its user was deleted or created again."""

@@ -78,6 +78,14 @@ class Verifier(msgspec.Struct, frozen=True, array_like=True):
     server_key: bytes
 
 
+class NamedToken(msgspec.Struct, frozen=True, array_like=True):
+    """A token that logs in as `user` for as long as that has this `edition`."""
+
+    user: str
+    edition: int
+    verifier: Verifier
+
+
 class Stamp(msgspec.Struct, frozen=True, array_like=True):
     """Whether requests need a log-in."""
 
@@ -88,3 +96,4 @@ roles: Codec[Role] = Codec(Role)
 users: Codec[User] = Codec(User)
 verifiers: Codec[Verifier] = Codec(Verifier)
 stamps: Codec[Stamp] = Codec(Stamp)
+named_tokens: Codec[NamedToken] = Codec(NamedToken)

@@ -1,8 +1,11 @@
-"""Tokens, which log in as a user until they expire, without the password. Pure.
+"""Tokens, which log in as a user without the password. Pure.
 
-Whoever knows the password can make one; the cluster stores nothing for it. A token has a head,
-which a client sends when it logs in, and a secret, which takes the place of the hashed password in
-the proof (see scram) and is never sent to a node.
+A token has a head, which a client sends when it logs in, and a secret, which takes the place of the
+hashed password in the proof (see scram) and is never sent to a node.
+
+A named token has a random secret. The cluster stores its hash until the token is revoked.
+
+Whoever knows the password can make a temporary token, for which the cluster stores nothing:
 
 * With the stored password data, a node derives the secret from the head.
 * That data is not enough to make a token: the head contains the client key of the password,
@@ -25,12 +28,13 @@ _SECRET_BYTES = hashlib.sha256().digest_size
 _ITERATIONS = 4096  # the minimum of RFC 7677; a random secret needs none
 
 
-class _Head(msgspec.Struct, frozen=True, array_like=True):
+class _Head(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """The open part of a token; `expires_ms` is in cluster time."""
 
     user: str
     expires_ms: int
     sealed_key: bytes
+    name: str = ""
 
 
 _heads: Codec[_Head] = Codec(_Head)
@@ -42,7 +46,7 @@ class Token:
 
     user: str
     expires_ms: int
-    """In cluster time."""
+    """In cluster time; 0 for a named token."""
     head: bytes
     secret: bytes = attrs.field(repr=False)
 
@@ -66,6 +70,20 @@ def issue(user: str, salted_password: bytes, expires_ms: int) -> Token:
     return Token(user, expires_ms, head, _secret(keys.server_key, head))
 
 
+def issue_named(user: str, name: str, secret: bytes) -> tuple[Token, Verifier]:
+    """Return a named token with a secret of 32 random bytes, and the hash to store for it."""
+    head = _heads.encode(_Head(user, 0, b"", name))
+    return Token(user, 0, head, secret), _hashed(head, secret)
+
+
+def name_of(head: bytes) -> str:
+    """Return the name of a token; "" if it is temporary or malformed."""
+    try:
+        return _heads.decode(head).name
+    except ProtocolError:
+        return ""
+
+
 def parse(text: str) -> Token:
     """Return the token that a text contains. Whether it is valid, only the cluster knows.
 
@@ -82,7 +100,7 @@ def parse(text: str) -> Token:
 
 
 def verifier(kept: Verifier, user: str, head: bytes, time_ms: int) -> Verifier | None:
-    """Return the data for checking a proof by the secret of a token; None if it is invalid.
+    """Return the data for checking a proof by a temporary token; None if it is invalid.
 
     Args:
         kept: the stored data of the user's password.
@@ -99,8 +117,12 @@ def verifier(kept: Verifier, user: str, head: bytes, time_ms: int) -> Verifier |
     client_key = scram.xor(found.sealed_key, _seal(kept.server_key, user, found.expires_ms))
     if not scram.is_client_key(kept, client_key):
         return None
+    return _hashed(head, _secret(kept.server_key, head))
+
+
+def _hashed(head: bytes, secret: bytes) -> Verifier:
     salt = hashlib.sha256(head).digest()[: scram.SALT_BYTES]
-    return scram.verifier(_secret(kept.server_key, head), salt, _ITERATIONS)
+    return scram.verifier(secret, salt, _ITERATIONS)
 
 
 def _seal(server_key: bytes, user: str, expires_ms: int) -> bytes:

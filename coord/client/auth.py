@@ -23,6 +23,8 @@ from coord.auth.places import (
     ROLES,
     STAMP,
     SYSTEM,
+    TOKENS,
+    token_key,
     USERS,
     password_key,
     role_key,
@@ -30,6 +32,8 @@ from coord.auth.places import (
 )
 from coord.auth.records import (
     ROOT,
+    NamedToken,
+    named_tokens,
     Access,
     Permission,
     Role,
@@ -40,6 +44,7 @@ from coord.auth.records import (
     users,
     verifiers,
 )
+from coord.auth.tokens import issue_named
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Refused, error_from
@@ -60,6 +65,7 @@ TRIES_MAX = 100  # retries after conflicts
 _MEET_S = 3.0  # every member introduces itself to the others once a second
 _MEET_PAUSE_S = 0.2
 SECRET_BYTES = 32
+TOKENS_MAX = 1_000  # members read all of them after each change
 _STRIPPED_AT_ONCE = limits.TXN_OPS_MAX - 2  # users that lose a role in one transaction
 _ACCESS = {access.name.lower(): access for access in Access}
 
@@ -107,6 +113,15 @@ class RoleInfo:
 
     name: str
     permissions: tuple[Permission, ...]
+
+
+@attrs.frozen
+class TokenInfo:
+    """A named token; it is no longer valid if its user was removed or has a new password."""
+
+    name: str
+    user: str
+    is_valid: bool
 
 
 @attrs.frozen
@@ -253,6 +268,56 @@ class Auth:
         name = normal_name("user", name)
         reply = await self._client.get(user_key(name))
         return UserInfo(name, _user(name, reply.kvs[0] if reply.kvs else None).roles)
+
+    # --- named tokens ---
+
+    async def add_token(self, name: str, user: str) -> str:
+        """Create a token that logs in as a user, and return it. The cluster stores only its hash.
+
+        It is valid until it is revoked, or its user is removed or gets a new password.
+
+        Raises:
+            Refused: USER_NOT_FOUND; the name is taken, or there are 1,000 tokens.
+        """
+        name, user = normal_name("token", name), normal_name("user", user)
+        token, verifier = issue_named(user, name, secrets.token_bytes(SECRET_BYTES))
+
+        def added(seen: _Seen) -> Edits:
+            record = NamedToken(user, _user(user, seen.first(0)).edition, verifier)
+            if seen.first(1) is not None:
+                raise Refused(f"token {name!r} exists; revoke it, or choose another name")
+            if seen.replies[2].count >= TOKENS_MAX:
+                raise Refused(f"there are {TOKENS_MAX} tokens; revoke some")
+            return [Put(token_key(name), named_tokens.encode(record))]
+
+        count = ops.get(TOKENS, prefix=True, count_only=True)
+        await self._change([Range(user_key(user)), Range(token_key(name)), count], added)
+        return token.text
+
+    async def revoke_token(self, name: str) -> None:
+        """Delete a named token, and end the log-ins that were made with it.
+
+        Raises:
+            Refused: there is no token of this name.
+        """
+        name = normal_name("token", name)
+
+        def revoked(seen: _Seen) -> Edits:
+            if seen.first(0) is None:
+                raise Refused(f"there is no token {name!r}")
+            return [DeleteRange(token_key(name))]
+
+        await self._change([Range(token_key(name))], revoked)
+
+    async def tokens(self) -> tuple[TokenInfo, ...]:
+        """Return all named tokens by name, without their secrets."""
+        stored, owners = await self._read([ops.get(at, prefix=True) for at in (TOKENS, USERS)])
+        editions = {kv.key: users.decode(kv.value).edition for kv in owners.kvs}
+        found = {kv.key.removeprefix(TOKENS): named_tokens.decode(kv.value) for kv in stored.kvs}
+        return tuple(
+            TokenInfo(name.decode(), each.user, editions.get(user_key(each.user)) == each.edition)
+            for name, each in found.items()
+        )
 
     # --- roles ---
 

@@ -74,7 +74,7 @@ class Guard:
         self.policy = Policy(_kept_in(store))
         self.edition += 1
         for route, identity in list(self._sessions.items()):
-            if self.policy.edition(identity.name) != identity.edition:
+            if not self.policy.knows(identity):
                 del self._sessions[route]
         return True
 
@@ -110,7 +110,7 @@ class Guard:
     ) -> Challenge | LogInRefused:
         """Start a log-in; unknown users get the same challenge as others.
 
-        `time_ms` is the cluster time; without it, no token is accepted.
+        `time_ms` is the cluster time; without it, no temporary token is accepted.
         """
         if not self.policy.exists:
             return LogInRefused(ErrorCode.NOT_SUPPORTED, "authentication is not enabled")
@@ -118,7 +118,13 @@ class Guard:
             detail = "too many wrong passwords on this connection"
             return LogInRefused(ErrorCode.TOO_MANY_REQUESTS, detail)
         verifier = self.policy.verifier(frame.user)
-        if frame.token:
+        named = None
+        if frame.token and (name := tokens.name_of(frame.token)):
+            if (named := self.policy.token(frame.user, name)) is None:
+                detail = "the token was revoked, or the password was changed"
+                return LogInRefused(ErrorCode.LOG_IN_FAILED, detail)
+            verifier = named.verifier
+        elif frame.token:
             found = None
             if time_ms is not None:
                 found = tokens.verifier(verifier, frame.user, frame.token, time_ms)
@@ -128,7 +134,7 @@ class Guard:
             verifier = found
         nonce = f"{frame.nonce}{self._draw(0, 2**_NONCE_BITS - 1):032x}"
         said = scram.dialogue(frame.user, frame.nonce, nonce, verifier.salt, verifier.iterations)
-        identity = Identity(frame.user, self.policy.edition(frame.user) or 0)
+        identity = Identity(frame.user, self.policy.edition(frame.user) or 0, token=named)
         _put_bounded(self._dialogues, route, _Handshake(identity, said, verifier))
         return Challenge(nonce, verifier.salt, verifier.iterations)
 
@@ -138,7 +144,7 @@ class Guard:
         if dialogue is None:
             return LogInRefused(ErrorCode.LOG_IN_FAILED, "no log-in is in progress")
         identity = dialogue.identity
-        is_known = self.policy.edition(identity.name) == identity.edition
+        is_known = self.policy.knows(identity)
         if not scram.is_proof(dialogue.verifier, dialogue.said, frame.proof) or not is_known:
             self.failed_log_ins += 1
             _put_bounded(self._failures, route, self._failures.get(route, 0) + 1)
