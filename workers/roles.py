@@ -158,6 +158,8 @@ def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
         check_name("schedule", name)
     for key in (keys.spec(name), keys.state(name), keys.backfill(name)):
         yield permission("write", key, prefix=is_prefix)
+    receipts = keys.receipts + name.encode() + (b"" if is_prefix else b"/")
+    yield permission("write", receipts, prefix=True)
     history = keys.histories + name.encode() if is_prefix else keys.history(name)
     yield _matching(history, b"*/" if is_prefix else b"")  # it appends edits, and changes none
 

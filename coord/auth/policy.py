@@ -5,7 +5,17 @@ from collections.abc import Iterable
 import attrs
 
 from coord.auth.places import PASSWORDS, ROLES, STAMP, TOKENS, USERS
-from coord.auth.records import NamedToken, named_tokens, Role, User, Verifier, roles, stamps, users, verifiers
+from coord.auth.records import (
+    NamedToken,
+    Role,
+    User,
+    Verifier,
+    named_tokens,
+    roles,
+    stamps,
+    users,
+    verifiers,
+)
 from coord.auth.rights import NOBODY, Rights, rights_of
 from coord.auth.scram import unknown_user
 from coord.errors import ProtocolError

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from starlette.applications import Starlette
+from starlette.middleware import Middleware
 
 from coord.workers.console.api import (
     activity,
@@ -24,19 +25,26 @@ from coord.workers.console.api import (
     statistics,
     workers,
 )
+from coord.workers.console.bearer import BearerAuthentication
 from coord.workers.console.request_guard import RequestGuard
 from coord.workers.console.sessions import Sessions
 from coord.workers.console.static_files import file_routes
+from coord.workers.console.v1 import routes as v1
 from coord.workers.facade.app import App
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers, flows, errors, activity, statistics, enqueue, runs, coordination,
+    workers, flows, errors, activity, statistics, enqueue, runs, coordination, v1,
 )  # fmt: skip
 
 
 def console_application(
-    sessions: Sessions, names: Iterable[str] = (), app: App | None = None, base_path: str = ""
+    sessions: Sessions,
+    names: Iterable[str] = (),
+    app: App | None = None,
+    base_path: str = "",
+    *,
+    decodes: bool = False,
 ) -> RequestGuard:
     """Return the application for an ASGI server.
 
@@ -45,10 +53,11 @@ def console_application(
         names: host names in its URLs, besides IP addresses and localhost.
         app: checks the jobs that are started on the page.
         base_path: a path such as "/coord" under which it is served as well.
+        decodes: whether the API for programs decodes results with the codecs of `app`.
     """
-    routes = [*(route for part in API for route in part.ROUTES), *file_routes()]
-    application = Starlette(routes=routes)
+    routes = [*(route for part in API for route in part.ROUTES), v1.FALLBACK, *file_routes()]
+    application = Starlette(routes=routes, middleware=[Middleware(BearerAuthentication, sessions)])
     guard = RequestGuard(application, names, base_path)
     application.state.sessions, application.state.token = sessions, guard.token
-    application.state.application = app
+    application.state.application, application.state.decodes = app, decodes
     return guard

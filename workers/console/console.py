@@ -18,6 +18,9 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.statistics.reader import StatisticsReader
 
+SESSION = "coord.session"
+"""In the scope of a request, the session that counts instead of its cookie."""
+
 
 @frozen
 class Console:
@@ -78,8 +81,8 @@ def schedules_with_app(request: Request) -> ScheduleStore:
 
 
 def token_of(request: Request) -> str:
-    """Return the session token in the cookie of a request; "" if there is none."""
-    found: str = request.cookies.get(cookie_name(request), "")
+    """Return the session token of a request; "" if there is none."""
+    found: str = request.scope.get(SESSION, request.cookies.get(cookie_name(request), ""))
     return found
 
 

@@ -1,7 +1,8 @@
 """Protects the console against requests that other web pages make a user's browser send.
 
 Refused are requests with an unknown host name (DNS rebinding), requests from other origins, and
-changes without the token that only the console's own pages can read.
+changes without the token that only the console's own pages can read. The API for programs needs no
+such token, because it ignores cookies.
 """
 
 import secrets
@@ -12,8 +13,11 @@ from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers, MutableHeaders
 
+from coord.workers.console.bearer import bearer_token
+from coord.workers.console.console import SESSION
 from coord.workers.console.responses import error_response
 
+V1 = "/api/v1"
 TOKEN_HEADER = "x-coord-token"  # its name
 SECURITY_HEADERS = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; "
@@ -25,6 +29,7 @@ SECURITY_HEADERS = {
     "x-content-type-options": "nosniff",
     "x-frame-options": "DENY",
 }
+_NEEDS_JSON = "a change must have the content-type application/json"
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
@@ -69,11 +74,14 @@ class RequestGuard:
                 headers.setdefault("cache-control", "no-cache" if is_page else "no-store")
             await send(message)
 
-        why = self._refusal(scope["method"], path, Headers(scope=scope))
-        if why:
-            await error_response(why, 403)(scope, receive, send_with_headers)
-        else:
-            await self._application(scope, receive, send_with_headers)
+        headers, respond = Headers(scope=scope), self._application
+        if why := self._refusal(scope["method"], path, headers):
+            respond = error_response(why, 403)
+        elif path.startswith(f"{V1}/"):
+            scope = {**scope, SESSION: ""}
+            if scope["method"] == "POST" and "content-type" in headers and not _is_json(headers):
+                respond = error_response(_NEEDS_JSON, 415)
+        await respond(scope, receive, send_with_headers)
 
     def _is_own(self, origin: str, host: str) -> bool:
         """Whether an origin is this console; a proxy may have replaced the Host header."""
@@ -92,13 +100,19 @@ class RequestGuard:
         is_foreign = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
         if is_foreign and (path.startswith("/api/") or method != "GET"):
             return "the request comes from another page"
-        if method in ("GET", "HEAD"):
+        if method in ("GET", "HEAD") or path.startswith(f"{V1}/"):
             return ""
-        if headers.get("content-type", "").partition(";")[0].strip() != "application/json":
-            return "a change must have the content-type application/json"
+        if not _is_json(headers):
+            return _NEEDS_JSON
+        if bearer_token(headers):  # it replaces the cookie, and no browser adds it by itself
+            return ""
         if not secrets.compare_digest(headers.get(TOKEN_HEADER, "").encode(), self.token.encode()):
             return f"a change must have the token of GET /api/session in the header {TOKEN_HEADER}"
         return ""
+
+
+def _is_json(headers: Headers) -> bool:
+    return headers.get("content-type", "").partition(";")[0].strip().lower() == "application/json"
 
 
 def is_known_host(host: str, names: Collection[str]) -> bool:

@@ -1,9 +1,11 @@
 """JSON responses, request bodies and parameters. All errors have the same form."""
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Any, TypeVar
+from http import HTTPStatus
+from typing import Any, Literal, Self, TypeVar
 
 import msgspec
 from starlette.requests import Request
@@ -14,6 +16,7 @@ from coord.aliases import from_data
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.workers.console.console import console_of
 from coord.workers.errors import (
+    DuplicateJob,
     QuotaExceeded,
     UnknownGate,
     UnknownJob,
@@ -32,6 +35,39 @@ ACCESS_STATUS = {
 T = TypeVar("T")
 Handler = Callable[[Request], Awaitable[object]]
 """Returns a value for JSON, or a complete response."""
+
+
+Outcome = Literal["not done", "maybe done", "partly done"]
+_HEADERS = {401: {"www-authenticate": "Bearer"}, 429: {"retry-after": "1"}}
+_LOG_IN = "a log-in is needed; programs send a token of `coord token add` as a bearer token"
+
+
+class Failure(msgspec.Struct, omit_defaults=True):
+    """Why a request has failed: `error` is for people, and `code` for programs.
+
+    With the code duplicate_job, `job_id` is the job that has the unique key.
+    """
+
+    error: str
+    outcome: Outcome
+    code: str
+    job_id: str = ""
+
+    @classmethod
+    def of(cls, error: CoordError) -> Self:
+        """Return the failure for an exception, whose notes say what was done before it."""
+        notes = getattr(error, "__notes__", [])
+        outcome: Outcome = "partly done" if notes else "not done"
+        code = re.sub(r"(?<=.)(?=[A-Z])", "_", type(error).__name__)
+        if error.code is not None and error.code in ACCESS_STATUS:
+            code = error.code.name
+        text = _LOG_IN if error.code is ErrorCode.LOG_IN_NEEDED else str(error)
+        return cls(
+            "; ".join([text, *notes]),
+            "maybe done" if isinstance(error, MaybeDone) else outcome,
+            code.lower(),
+            str(error.job_id) if isinstance(error, DuplicateJob) else "",
+        )
 
 
 def get(path: str, handler: Handler) -> Route:
@@ -55,6 +91,14 @@ async def read_body(request: Request, kind: type[T]) -> T:
     Raises:
         Misuse: the body is too large, is not JSON, or has a wrong field, which is named.
     """
+    try:
+        return from_data(msgspec.json.decode(await read_bytes(request) or b"{}"), kind)
+    except (msgspec.MsgspecError, RecursionError, UnicodeError) as error:
+        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
+
+
+async def read_bytes(request: Request) -> bytes:
+    """Return the body of a request; raise Misuse if it is too large."""
     body = b""
     async for chunk in request.stream():
         body += chunk
@@ -62,10 +106,7 @@ async def read_body(request: Request, kind: type[T]) -> T:
             raise Misuse(
                 f"the body has more than {BODY_BYTES_MAX} bytes", ErrorCode.REQUEST_TOO_LARGE
             )
-    try:
-        return from_data(msgspec.json.decode(body or b"{}"), kind)
-    except (msgspec.MsgspecError, RecursionError) as error:
-        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
+    return body
 
 
 def int_parameter(request: Request, name: str, default: int, most: int) -> int:
@@ -86,10 +127,12 @@ def int_parameter(request: Request, name: str, default: int, most: int) -> int:
 
 def json_response(value: object, status: int = 200) -> Response:
     """Return a response with a value as JSON."""
-    return Response(msgspec.json.encode(value), status, media_type="application/json")
+    return Response(
+        msgspec.json.encode(value), status, _HEADERS.get(status), media_type="application/json"
+    )
 
 
-def error_response(text: str, status: int, outcome: str = "not done") -> Response:
+def error_response(text: str, status: int, outcome: Outcome = "not done") -> Response:
     """Return a response that says why a request failed.
 
     Args:
@@ -97,7 +140,12 @@ def error_response(text: str, status: int, outcome: str = "not done") -> Respons
         status: the HTTP status.
         outcome: "not done", or "maybe done" if the request may have had an effect.
     """
-    return json_response({"error": text, "outcome": outcome}, status)
+    return json_response(Failure(text, outcome, HTTPStatus(status).name.lower()), status)
+
+
+def failure_response(error: CoordError, status: int) -> Response:
+    """Return the response for an exception."""
+    return json_response(Failure.of(error), status)
 
 
 def event_stream(events: AsyncGenerator[bytes, None]) -> Response:
@@ -136,7 +184,8 @@ async def _kept_alive(events: AsyncGenerator[bytes, None]) -> AsyncIterator[byte
         taking.cancel()
 
 
-def _status_of(error: CoordError) -> int:
+def status_of(error: CoordError) -> int:
+    """Return the HTTP status for an exception."""
     match error:
         case Misuse():
             return 400
@@ -158,8 +207,7 @@ def _endpoint(handler: Handler) -> Callable[[Request], Awaitable[Any]]:
         try:
             found = await handler(request)
         except CoordError as error:
-            outcome = "maybe done" if isinstance(error, MaybeDone) else "not done"
-            return error_response(str(error), _status_of(error), outcome)
+            return failure_response(error, status_of(error))
         return found if isinstance(found, Response) else json_response(found)
 
     return endpoint

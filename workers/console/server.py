@@ -67,18 +67,20 @@ async def serve(
     tls: ssl.SSLContext | None = None,
     app: App | None = None,
     base_path: str = "",
+    *,
+    decodes: bool = False,
 ) -> None:
     """Serve until cancelled; then end the live updates of all pages, and return.
 
     Args:
         sessions: the sessions of its users, already entered.
         listening: the socket.
-        names, app, base_path: see `console_application`.
+        names, app, base_path, decodes: see `console_application`.
         tls: the TLS context; None for plain HTTP.
     """
     allow_many_connections()  # each page and each user has connections
     host, port = listening.getsockname()[:2]
-    application = console_application(sessions, names, app, base_path)
+    application = console_application(sessions, names, app, base_path, decodes=decodes)
     config = uvicorn.Config(
         application,
         log_config=None,

@@ -8,11 +8,13 @@ permissions that it could pass on.
 import asyncio
 import secrets
 import time
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from typing import Protocol
 
 from attrs import define
 
+from coord.auth.tokens import Token
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
 from coord.workers.console.console import Console
 from coord.workers.interfaces import user_of
@@ -23,9 +25,25 @@ IDLE_S = 3600.0  # a session ends after this time without a request; open pages 
 SESSIONS_MAX = 2_000  # with those who wait to log in; each has its own connections
 LOG_INS_MAX = 8  # simultaneous log-ins; others wait
 WRONG_S = 1.0  # delay after a wrong password, against guessing
+BEARER_S = 60.0  # then a token logs in again, because members check its expiry only at a log-in
 
-OpenJobs = Callable[[str, str], AbstractAsyncContextManager[JobStore]]
-"""Opens a job store as a user with a password; with "" and "", without a log-in."""
+
+class OpenJobs(Protocol):
+    """Connects to the cluster."""
+
+    def __call__(
+        self, user: str, password: str, token: str | None = None
+    ) -> AbstractAsyncContextManager[JobStore]:
+        """Open a job store with a password or a token; with neither, without a log-in."""
+
+
+@define(eq=False)
+class _Bearer:
+    """The log-in of a token. It ends with its last user: a request, or the table of tokens."""
+
+    session: asyncio.Task[str]
+    timeout: asyncio.TimerHandle
+    users: int = 1
 
 
 @define(eq=False)
@@ -44,6 +62,7 @@ class Sessions:
         self._open_jobs = open_jobs
         self._connection = AsyncExitStack()
         self._sessions: dict[str, _Session] = {}
+        self._bearers: dict[Token, _Bearer] = {}
         self._log_ins = 0
         self._turns = asyncio.Semaphore(LOG_INS_MAX)
         self._closing: set[asyncio.Task[None]] = set()
@@ -62,6 +81,8 @@ class Sessions:
 
     def stop(self) -> None:
         """Log out all users, and end the live updates of all pages."""
+        for bearer in list(self._bearers):
+            self._retire(bearer)
         for token in list(self._sessions):
             self.log_out(token)
         self.anonymous.feed.stop()
@@ -97,38 +118,81 @@ class Sessions:
         """
         if not user or not password:
             raise Misuse("user and password are required", ErrorCode.INVALID_OPTION)
+        session = await self._admit(user, password)
+        self._check_timeout(session)
+        return session
+
+    @asynccontextmanager
+    async def bearing(self, token: Token) -> AsyncIterator[str]:
+        """Yield a session for a token of the cluster, which concurrent requests share.
+
+        Raises:
+            Refused, Unavailable: see `log_in`.
+        """
+        if (bearer := self._bearers.get(token)) is None:
+            bearer = self._bearers[token] = _Bearer(
+                asyncio.create_task(self._admit("", "", token.text), name="console log-in"),
+                asyncio.get_running_loop().call_later(BEARER_S, self._retire, token),
+            )
+        bearer.users += 1
+        session = ""
+        try:
+            session = await asyncio.shield(bearer.session)
+            yield session
+        finally:
+            if session not in self._sessions and self._bearers.get(token) is bearer:
+                self._retire(token)
+            self._release(bearer)
+
+    def _retire(self, token: Token) -> None:
+        """Give further requests with a token a new log-in."""
+        bearer = self._bearers.pop(token)
+        bearer.timeout.cancel()
+        self._release(bearer)
+
+    def _release(self, bearer: _Bearer) -> None:
+        bearer.users -= 1
+        if bearer.users:
+            return
+        if not bearer.session.done():
+            bearer.session.cancel()
+        elif not bearer.session.cancelled() and bearer.session.exception() is None:
+            self.log_out(bearer.session.result())
+
+    async def _admit(self, user: str, password: str, bearer: str | None = None) -> str:
         if len(self._sessions) + self._log_ins >= SESSIONS_MAX:
             raise Unavailable(
                 f"at most {SESSIONS_MAX} users can be logged in", ErrorCode.TOO_MANY_REQUESTS
             )
         self._log_ins += 1
         try:
-            async with self._turns:
-                return await self._check(user, password)
+            # Tokens cannot be guessed, so they need not queue behind those that are refused.
+            async with nullcontext() if bearer else self._turns:
+                return await self._check(user, password, bearer)
         finally:
             self._log_ins -= 1
 
-    async def _check(self, user: str, password: str) -> str:
+    async def _check(self, user: str, password: str, bearer: str | None) -> str:
         try:
             # With such a certificate, the cluster would not check the password.
             if owner := await _certificate_user(self.anonymous):
                 raise Refused(_user_certificate(owner), ErrorCode.PERMISSION_DENIED)
-            return await self._start(user, password)
+            return await self._start(user, password, bearer)
         except Refused as error:
-            if error.code is ErrorCode.LOG_IN_FAILED:
+            if error.code is ErrorCode.LOG_IN_FAILED and not bearer:
                 await asyncio.sleep(WRONG_S)
             raise
 
-    async def _start(self, user: str, password: str) -> str:
+    async def _start(self, user: str, password: str, bearer: str | None) -> str:
         async with AsyncExitStack() as connection:
-            jobs = await connection.enter_async_context(self._open_jobs(user, password))
-            if not await user_of(jobs.client):
+            opening = self._open_jobs("", "", bearer) if bearer else self._open_jobs(user, password)
+            jobs = await connection.enter_async_context(opening)
+            if not await user_of(jobs.client) and not bearer:
                 raise Refused("this cluster has no users; reload the page")
             now_s = time.monotonic()
             session = _Session(Console.of(jobs), connection.pop_all(), now_s, now_s)
         token = secrets.token_urlsafe(32)
         self._sessions[token] = session
-        self._check_timeout(token)
         return token
 
     def log_out(self, token: str) -> None:

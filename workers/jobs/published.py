@@ -15,6 +15,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import read_page
+from coord.recipes.progress import Progress
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import JobFailed
@@ -66,13 +67,29 @@ async def read_state(store: JobStore, job_id: JobId, name: str) -> bytes | None:
     return kv.value if kv else None
 
 
-async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes, None]:
+def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes, None]:
     """Yield the encoded value of a state once it has one, and after each change until the end.
 
     Raises:
         JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
     """
-    key, last = FlowKeys(store.places, job_id).state(name), None
+    return _follow_value(store, job_id, FlowKeys(store.places, job_id).state(name))
+
+
+async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Progress, None]:
+    """Yield the last progress report of a job, and each further one until the job has ended.
+
+    Raises:
+        JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
+    """
+    key = store.places.progress + job_id.encode()
+    async with aclosing(_follow_value(store, job_id, key)) as values:
+        async for value in values:
+            yield msgspec.json.decode(value, type=Progress)
+
+
+async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGenerator[bytes, None]:
+    last = None
     async with aclosing(_follow(store, job_id, key, ops.key_after(key), is_log=False)) as batches:
         async for kvs in batches:
             for kv in kvs:

@@ -7,6 +7,7 @@ schedule/fired/NAME/N/ID     its last jobs, N is their number            value: 
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
+receipt/@schedule/NAME/...   the idempotency key of a backfill, under a lease
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 
@@ -47,6 +48,11 @@ class ScheduleKeys:
     def backfills(self) -> bytes:
         """The prefix of all backfills."""
         return self.space.schedules + b"backfill/"
+
+    @property
+    def receipts(self) -> bytes:
+        """The prefix of the idempotency keys of backfills, followed by the schedule."""
+        return self.space.receipts + b"@schedule/"
 
     @property
     def standings(self) -> bytes:

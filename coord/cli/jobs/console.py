@@ -67,6 +67,11 @@ def _base_path(text: str) -> str:
     help="Private key of the certificate, without a password.",
 )
 @app_flag
+@click.option(
+    "--decode",
+    is_flag=True,
+    help="Decode and decrypt results in /api/v1 with the codecs of --app.",
+)
 @space_option
 @click.option(
     "--endpoints",
@@ -92,6 +97,7 @@ def console(
     cert_file: str | None,
     key_file: str | None,
     app: str | None,
+    decode: bool,
     space: str | None,
     endpoints: str | None,
     timeout_ms: int,
@@ -115,13 +121,17 @@ def console(
     from coord.workers.console.sessions import Sessions
 
     application = loaded.app if (loaded := load_named(app)) else None
+    if decode and application is None:
+        raise click.UsageError("--decode needs --app")
     places, own_access = places_for(space, loaded and app), access()
     endpoints = endpoints or (application and ",".join(application.endpoints)) or None
     tls = PortTls(cert_file=cert_file or "", key_file=key_file or "")
 
     @asynccontextmanager
-    async def open_jobs(user: str, password: str) -> AsyncIterator[JobStore]:
-        as_user = Access(**{**own_access, "user": user, "password": password})
+    async def open_jobs(
+        user: str, password: str, token: str | None = None
+    ) -> AsyncIterator[JobStore]:
+        as_user = Access(**{**own_access, "user": user, "password": password, "token": token})
         async with aio.connect(
             endpoints, timeout_ms=timeout_ms, use_reserve=True, **as_user
         ) as client:
@@ -131,7 +141,9 @@ def console(
         context = server.tls_context(tls)
         listening = server.listen(listen, allow_remote=allow_remote)
         async with Sessions(open_jobs) as sessions:
-            await server.serve(sessions, listening, names, context, application, base_path)
+            await server.serve(
+                sessions, listening, names, context, application, base_path, decodes=decode
+            )
 
     warn_own_store(endpoints)
     return asyncio.run(until_signalled(served()))

@@ -68,7 +68,7 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @contextmanager
 def browse(
-    opened: Callable[[str, str], AbstractAsyncContextManager[JobStore]], space: str, app: Any = None
+    opened: Callable[..., AbstractAsyncContextManager[JobStore]], space: str, app: Any = None
 ) -> Iterator[Browser]:
     """Run a console in this process, and yield a browser for it. `opened` is as for Sessions."""
     pytest.importorskip("starlette")
@@ -97,14 +97,12 @@ def browser(endpoints: str) -> Iterator[Browser]:
         yield found
 
 
-def reaching(
-    endpoints: str, space: str
-) -> Callable[[str, str], AbstractAsyncContextManager[JobStore]]:
+def reaching(endpoints: str, space: str) -> Callable[..., AbstractAsyncContextManager[JobStore]]:
     """Return a function that opens the job store of a space, as Sessions needs it."""
 
     @asynccontextmanager
-    async def opened(user: str, password: str) -> AsyncIterator[JobStore]:
-        at = aio.connect(endpoints, timeout_ms=20_000, user=user, password=password)
+    async def opened(user: str, password: str, token: str | None = None) -> AsyncIterator[JobStore]:
+        at = aio.connect(endpoints, timeout_ms=20_000, user=user, password=password, token=token)
         async with at as client:
             yield JobStore(client, KeyLayout(space.encode()))
 

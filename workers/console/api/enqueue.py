@@ -1,5 +1,8 @@
 """`/api/jobs/start`: enqueue a job, or a copy of one with changed arguments."""
 
+import asyncio
+from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -7,22 +10,28 @@ from attrs import evolve
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.errors import Refused
-from coord.workers.app.catalog import read_catalog
-from coord.workers.console.console import Console, console_of
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.codecs.chain import unblocking
+from coord.workers.console.console import console_of
 from coord.workers.console.responses import post, read_body
-from coord.workers.facade.app import App
+from coord.workers.console.v1.idempotency import Receipts, enqueue_once
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import split_encoded
+from coord.workers.jobs.enqueue import enqueuing
+from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
 from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.options import options_from_data
 from coord.workers.jobs.order import split_order
+from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.site import Site
 from coord.workers.views.redaction import redacted, restored
-from coord.workers.worker_registry import knowing_workers
+from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 
 
-class StartBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A job to enqueue.
 
     Attributes:
@@ -42,36 +51,78 @@ class StartBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def start(request: Request) -> dict[str, str]:
-    """Check the job against its declaration, and enqueue it with the declared options."""
-    console, body = console_of(request), await read_body(request, StartBody)
-    app: App | None = request.app.state.application
+    """Enqueue one job."""
+    body, key = await read_body(request, StartBody), request.headers.get("idempotency-key", "")
+    (job_id,), _ = await enqueue_jobs(request, [body], key)
+    await console_of(request).jobs.activity.record("start", "job", job_id, body.name)
+    return {"id": str(job_id)}
+
+
+async def enqueue_jobs(
+    request: Request, bodies: Sequence[StartBody], idempotency_key: str
+) -> tuple[list[JobId], list[str]]:
+    """Check all jobs, and enqueue them with their declared options; return ids and warnings."""
+    jobs, warnings = console_of(request).jobs, set[str]()
+
+    async def build() -> list[NewJob]:
+        catalog, workers = await asyncio.gather(
+            read_catalog(jobs.client, jobs.places, request.app.state.application),
+            _visible_workers(jobs.site),
+        )
+        known = [each.known for each in workers if each.worker.given_queues]
+        news = []
+        for index, body in enumerate(bodies):
+            try:
+                news.append(await _new_job(jobs.site, catalog, known, body))
+            except Misuse as error:
+                if len(bodies) > 1:
+                    error.args = (f"{error} - at `$.jobs[{index}]`",)
+                raise
+            await asyncio.sleep(0)  # a batch must not hold up other requests
+        served = {queue for each in workers for queue in each.worker.given_queues}
+        unserved = (queue for queue in {new.queue for new in news} if not best_match(served, queue))
+        warnings.update(
+            catalog.warnings, (f"no known worker serves queue {each}" for each in unserved)
+        )
+        return news
+
+    if idempotency_key:
+        receipts = Receipts.of(request, idempotency_key, bodies, jobs.places.outbox)
+        ids = await enqueue_once(receipts, len(bodies), build)
+    else:
+        ids = await jobs.enqueue_many(await build())
+    return ids, sorted(warnings)
+
+
+async def _visible_workers(site: Site) -> Sequence[WorkerFunctions]:
+    try:
+        return await knowing_workers(site.client, site.places)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        return ()  # with the application at hand, a role can enqueue without seeing them
+
+
+async def _new_job(
+    site: Site, catalog: Catalog, known: Sequence[KnownFunctions | None], body: StartBody
+) -> NewJob:
     args, changes = body.args, dict[str, Any]({"queue": body.queue} if body.queue else {})
     if body.like:
-        like = await find_surely(console.jobs.site, JobId.parse(body.like))
+        like = await find_surely(site, JobId.parse(body.like))
         args, changes = _arguments(args, like), _options(like) | changes
     options = options_from_data(body.options)
-    catalog = await read_catalog(console.jobs.client, console.jobs.places, app)
     catalog.require(body.name)
     if codecs := catalog.codecs(body.name):
         args = codecs.decode_args(body.name, args)
     (plain, encoded), declared = split_encoded(args), catalog.options(body.name)
     if declared is None:
-        await _check_names(console, body.name, args)
+        _check_names(known, body.name, args)
     elif declared.order and not encoded:  # its key follows the edited arguments
         changes.pop("order", None)
     call = evolve(catalog.call(body.name, plain, changes | options, encoded), args=args)
-    new = call.new_job(console.jobs.site.timer.now_unix_ms())
-    job = msgspec.structs.replace(new.job, needs_hooks=True)
-    job_id = await console.jobs.enqueue(
-        new.queue,
-        job,
-        new.priority,
-        new.when_taken,
-        new.wait_max_ms,
-        quota_wait_ms=new.quota_wait_ms,
-    )
-    await console.jobs.activity.record("start", "job", job_id, body.name)
-    return {"id": str(job_id)}
+    new = await unblocking(codecs, partial(call.new_job, site.timer.now_unix_ms()))
+    enqueuing(site, new)  # raises for an invalid job before any of its batch is stored
+    return msgspec.structs.replace(new, job=msgspec.structs.replace(new.job, needs_hooks=True))
 
 
 def _arguments(edited: dict[str, Any], like: JobStatus) -> dict[str, Any]:
@@ -101,9 +152,7 @@ def _options(like: JobStatus) -> dict[str, Any]:
     return found | ({"order": order} if order else {})
 
 
-async def _check_names(console: Console, name: str, args: dict[str, Any]) -> None:
-    workers = await knowing_workers(console.jobs.client, console.jobs.places)
-    known = [each.known for each in workers if each.worker.given_queues]
+def _check_names(known: Sequence[KnownFunctions | None], name: str, args: dict[str, Any]) -> None:
     if not known:
         raise Refused("no living worker can check the job; start one, or give the console --app")
     faults = [each.fault(name, args) if each else "" for each in known]

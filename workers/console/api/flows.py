@@ -12,6 +12,7 @@ from coord.workers.console.console import Console, console_of
 from coord.workers.console.responses import post, read_body
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore
+from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json
@@ -52,16 +53,23 @@ async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str
 
 async def signal(request: Request) -> dict[str, Any]:
     """Send a signal."""
-    console, body = console_of(request), await read_body(request, SignalBody)
+    await send_signal(
+        request, await read_body(request, SignalBody), console_of(request).jobs.client
+    )
+    return {}
+
+
+async def send_signal(request: Request, body: SignalBody, client: JobClient) -> None:
+    """Encode a signal for the job in the path of a request, and send it through a client."""
+    console = console_of(request)
     site, seal = console.jobs.site, sealer(await _codecs_for(request, body))
-    await JobStore(site.client, site.places, site.timer, seal=seal).signal(
+    await JobStore(client, site.places, site.timer, seal=seal).signal(
         request.path_params["id"],
         body.signal,
         body.value,
         by=console.user,
         idempotency_key=body.idempotency_key,
     )
-    return {}
 
 
 async def wake(request: Request) -> dict[str, Any]:

@@ -67,7 +67,13 @@ async def log_out(request: Request) -> Response:
     return response
 
 
+async def show_health(request: Request) -> dict[str, str]:
+    """Tell a load balancer that this process answers. This does not ask the cluster."""
+    return {"status": "ok"}
+
+
 ROUTES: list[Route] = [
+    get("/healthz", show_health),
     get("/api/session", show_session),
     get("/api/rights", show_rights),
     post("/api/log-in", log_in),

@@ -1,0 +1,202 @@
+"""Operations that read and follow a job. Unlike the pages, they hide and shorten nothing."""
+
+import asyncio
+import json
+import math
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, contextmanager, suppress
+from functools import partial
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import UNSET, UnsetType
+from starlette.requests import Request
+from starlette.responses import Response
+
+from coord.errors import CoordError, Refused
+from coord.recipes.errors import Undecodable
+from coord.recipes.progress import Progress
+from coord.workers.app.handle import AsyncJobHandle, result_of
+from coord.workers.codecs.chain import Codecs, unblocking
+from coord.workers.console.console import console_of
+from coord.workers.console.responses import Failure, event_stream, server_event
+from coord.workers.console.v1.operation import Operation, Wait
+from coord.workers.errors import JobFailed
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.published import follow_progress
+from coord.workers.jobs.states import ENDED, State
+
+Id = Annotated[
+    str, msgspec.Meta(description="The id of a job.", examples=["default:5000000000000012a0000"])
+]
+JobState = Annotated[str, msgspec.Meta(extra_json_schema={"enum": [each.label for each in State]})]
+LastOffset = Annotated[
+    int, msgspec.Meta(ge=0, le=2**53, description="The offset of the last item that was received.")
+]
+
+
+class Job(msgspec.Struct):
+    """A job. One that is done has its `result`, and one that ended otherwise an `error`."""
+
+    id: str
+    name: str
+    queue: str
+    state: JobState
+    ended: bool
+    attempt: int
+    tags: tuple[str, ...]
+    created_unix_ms: int
+    ended_unix_ms: int | UnsetType = UNSET
+    progress: Progress | UnsetType = UNSET
+    result: Any = UNSET
+    error: str | UnsetType = UNSET
+
+
+class PublishedState(msgspec.Struct):
+    """A state of a durable function; it has no `value` until it is set."""
+
+    value: Any = UNSET
+
+
+class StreamItem(msgspec.Struct):
+    """An item of a stream. If `index` is 0 again for a `step`, that step is being repeated."""
+
+    value: Any
+    offset: int
+    step: str
+    index: int
+
+
+class ValueEncoded(Refused):
+    """A value is encoded, and this console does not decode it."""
+
+
+async def get_job(request: Request, id: Id, wait: Wait = 0) -> Job:
+    """Return a job with its result.
+
+    With `wait`, the response comes as soon as the job ends. If `ended` is false, ask again.
+    """
+    handle = _handle(request, id)
+    if wait:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(handle.wait(), wait)
+    return await _job(handle)
+
+
+async def follow_job(request: Request, id: Id) -> Response:
+    """Follow the progress of a job until it ends."""
+    handle, store = _handle(request, id), console_of(request).jobs
+
+    async def events() -> AsyncGenerator[bytes, None]:
+        async with aclosing(follow_progress(store, handle.id)) as reports:
+            async for report in reports:
+                yield server_event("progress", report)
+
+    return await _until_end(handle, events())
+
+
+async def follow_stream(
+    request: Request, id: Id, name: str, last_event_id: LastOffset = -1
+) -> Response:
+    """Follow what a durable function emits; the stream without a name is `default`."""
+    handle = _handle(request, id)
+    check_name("stream", name)
+
+    async def events() -> AsyncGenerator[bytes, None]:
+        async with aclosing(handle.stream(name, offset=last_event_id + 1)) as items:
+            async for each in items:
+                item = StreamItem(json_value(each.value), each.offset, each.step, each.index)
+                yield b"id: %d\n" % each.offset + server_event("item", item)
+
+    return await _until_end(handle, events())
+
+
+async def get_state(request: Request, id: Id, name: str) -> PublishedState:
+    """Return what a durable function has published with `flow.set_state`."""
+    with explaining_codecs():
+        value = await _handle(request, id).get_state(name, default=UNSET)
+    return PublishedState(json_value(value))
+
+
+def decoding_codecs(request: Request) -> Codecs:
+    """Return the codecs for reading; without --decode there are none, and encoded values raise."""
+    state = request.app.state
+    return (state.decodes and state.application.codecs) or Codecs(())
+
+
+@contextmanager
+def explaining_codecs() -> Iterator[None]:
+    """Turn Undecodable into a refusal that names the remedy."""
+    try:
+        yield
+    except Undecodable as error:
+        raise ValueEncoded(
+            f"{error}; the console needs --decode, and --app with this codec"
+        ) from None
+
+
+def json_value(value: object) -> object:
+    """Return a plain value with texts for the numbers and keys that JSON lacks."""
+    if isinstance(value, dict):
+        return {_json_key(key): json_value(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [json_value(each) for each in value]
+    return json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else value
+
+
+def _json_key(key: object) -> object:
+    return key if isinstance(key, str | bytes) else msgspec.json.encode(key).decode()
+
+
+def _handle(request: Request, job_id: str) -> AsyncJobHandle[object]:
+    store = console_of(request).jobs
+    return AsyncJobHandle(store, JobId.parse(job_id), codecs=decoding_codecs(request))
+
+
+async def _job(handle: AsyncJobHandle[object]) -> Job:
+    found = await handle.status()
+    job = Job(
+        str(found.id), found.name, found.id.queue, found.state.label, found.state in ENDED,
+        found.attempt, found.tags, found.created_unix_ms,
+    )  # fmt: skip
+    if not job.ended:
+        job.progress = await handle.progress() or UNSET
+    elif (ending := found.ending) is not None:
+        job.ended_unix_ms = ending.ended_unix_ms
+        read = partial(result_of, found.id, ending, codecs=handle.codecs)
+        try:
+            with explaining_codecs():
+                job.result = json_value(await unblocking(handle.codecs, read))
+        except JobFailed as failed:
+            job.error = failed.ending.cause
+    return job
+
+
+async def _until_end(
+    handle: AsyncJobHandle[object], events: AsyncGenerator[bytes, None]
+) -> Response:
+    """Return a response with some events, and last the ended job or an error."""
+    await handle.status()  # while a refusal can still have its status
+
+    async def all_events() -> AsyncGenerator[bytes, None]:
+        yield b": following\n\n"  # some proxies and clients wait for the first bytes
+        try:
+            with suppress(JobFailed), explaining_codecs():
+                async with aclosing(events):
+                    async for event in events:
+                        yield event
+            yield server_event("end", await _job(handle))
+        except CoordError as error:
+            yield server_event("failure", Failure.of(error))
+
+    return event_stream(all_events())
+
+
+_LAST: dict[str, type] = {"end": Job, "failure": Failure}
+OPERATIONS = [
+    Operation("GET", "/jobs/{id}", get_job),
+    Operation("GET", "/jobs/{id}/events", follow_job, {"progress": Progress, **_LAST}),
+    Operation("GET", "/jobs/{id}/streams/{name}", follow_stream, {"item": StreamItem, **_LAST}),
+    Operation("GET", "/jobs/{id}/state/{name}", get_state),
+]

@@ -1,0 +1,202 @@
+"""Operations that start, follow, approve, cancel and retry pipelines."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Annotated, Any
+
+import msgspec
+from starlette.requests import Request
+
+from coord.errors import Misuse, Refused
+from coord.workers.app.catalog import read_catalog
+from coord.workers.app.pipeline_data import pipeline_from
+from coord.workers.codecs.chain import unblocking
+from coord.workers.console.console import console_of
+from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, created_id, write_once
+from coord.workers.console.v1.job_results import decoding_codecs, explaining_codecs, json_value
+from coord.workers.console.v1.operation import Body, Done, Operation, Wait
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.run_info import local_time
+from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.times import find_zone, parse_time
+
+RESULTS_BYTES_MAX = 32_000_000
+Id = Annotated[str, msgspec.Meta(description="The id of a pipeline.")]
+_EXAMPLE = {"name": "report", "stages": [{"name": "sum", "jobs": [{"name": "total"}]}]}
+
+
+class NewPipeline(Body, frozen=True):
+    """A pipeline as in a JSON file, with the day or time and the parameters for `ctx.run`."""
+
+    pipeline: Annotated[dict[str, Any], msgspec.Meta(examples=[_EXAMPLE])]
+    due: str | None = None
+    zone: str = "UTC"
+    params: dict[str, Any] | None = None
+
+
+class StartedPipeline(msgspec.Struct):
+    """The id of the pipeline. `warnings` are for people, such as about unknown functions."""
+
+    id: str
+    warnings: list[str]
+
+
+class Stage(msgspec.Struct):
+    """A stage; `error` is empty unless it has gone wrong."""
+
+    name: str
+    state: StageState
+    error: str
+
+
+class Pipeline(msgspec.Struct):
+    """A pipeline; `error` is empty unless it has gone wrong."""
+
+    id: str
+    name: str
+    state: RunState
+    ended: bool
+    error: str
+    stages: list[Stage]
+
+
+class StageResults(msgspec.Struct):
+    """The results of the jobs of a stage that have succeeded."""
+
+    results: list[Any]
+
+
+class PipelineSignal(Body, frozen=True):
+    """A signal for the gates of a pipeline, with a message for people."""
+
+    name: str
+    message: str = ""
+
+
+class CancelPipeline(Body, frozen=True):
+    """Why a pipeline is cancelled; `hard` also stops the stages that always run."""
+
+    reason: str = ""
+    hard: bool = False
+
+
+class RetryPipeline(Body, frozen=True):
+    """The first stage to retry. `again` repeats successful jobs; `overlap` ignores other runs."""
+
+    stage: str = ""
+    again: bool = False
+    overlap: bool = False
+
+
+async def start_pipeline(
+    request: Request, body: NewPipeline, idempotency_key: IdempotencyKey = ""
+) -> StartedPipeline:
+    """Start a pipeline. Its jobs are checked, and get their declared options."""
+    console = console_of(request)
+    jobs, app = console.jobs, request.app.state.application
+    catalog = await read_catalog(jobs.client, jobs.places, app)
+    zone = find_zone(body.zone).key
+    due = None if body.due is None else local_time(parse_time(body.due, zone), zone)
+
+    async def start(store: PipelineStore) -> str:
+        found = await unblocking(catalog.app_codecs, partial(pipeline_from, body.pipeline, catalog))
+        return await store.start(found, due=due, params=body.params)
+
+    made = await _change(request, body, idempotency_key, console.pipelines.places.live, start)
+    return StartedPipeline(str(made), sorted(catalog.warnings))
+
+
+async def get_pipeline(request: Request, id: Id, wait: Wait = 0) -> Pipeline:
+    """Return a pipeline with the states of its stages.
+
+    With `wait`, the response comes as soon as the pipeline ends. If `ended` is false, ask again.
+    """
+    store, run = console_of(request).pipelines, None
+    if wait:
+        with suppress(TimeoutError):
+            run = await store.wait(id, timeout=wait)
+    run = run or await store.status(id)
+    stages = [Stage(name, each.state, each.cause) for name, each in run.stages.items()]
+    return Pipeline(id, run.name, run.state, run.state in RUN_ENDED, run.cause, stages)
+
+
+async def get_stage_results(request: Request, id: Id, stage: str) -> StageResults:
+    """Return the results of a stage, if they take at most 32 MB."""
+    site = console_of(request).jobs.site
+    store = PipelineStore(site.client, site.places, site.timer, codecs=decoding_codecs(request))
+    if stage not in (stages := (await store.status(id)).stages):
+        raise Misuse(f"no stage {stage!r:.100}; there are: {', '.join(stages)}")
+    results, size_bytes = [], 0
+    with explaining_codecs():
+        async for each in store.results(id, stage):
+            results.append(msgspec.Raw(encoded := msgspec.json.encode(json_value(each))))
+            if (size_bytes := size_bytes + len(encoded)) > RESULTS_BYTES_MAX:
+                raise Refused("the results take more than 32 MB; let a further stage reduce them")
+    return StageResults(results)
+
+
+async def signal_pipeline(
+    request: Request, id: Id, body: PipelineSignal, idempotency_key: IdempotencyKey = ""
+) -> Done:
+    """Send a signal that a gate of the pipeline waits for."""
+    console = console_of(request)
+
+    async def send(store: PipelineStore) -> None:
+        if body.name not in (names := (await store.spec(id)).signal_names):
+            known = ", ".join(names) or "none"
+            raise Misuse(f"no gate waits for the signal {body.name!r:.100}; there are: {known}")
+        await store.signal(id, body.name, body.message, console.user)
+
+    effect = console.pipelines.places.signal(id, body.name)
+    await _change(request, body, idempotency_key, effect, send)
+    return Done()
+
+
+async def retry_pipeline(
+    request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
+) -> Done:
+    """Continue a pipeline that has ended."""
+
+    async def retry(store: PipelineStore) -> None:
+        await store.retry(id, body.stage, again=body.again, overlap=body.overlap)
+
+    await _change(request, body, idempotency_key, console_of(request).pipelines.places.live, retry)
+    return Done()
+
+
+async def cancel_pipeline(request: Request, id: Id, body: CancelPipeline) -> Done:
+    """Cancel a pipeline. It ends once its running jobs and its clean-up have ended."""
+    await console_of(request).pipelines.cancel(id, body.reason, hard=body.hard)
+    return Done()
+
+
+async def _change(
+    request: Request,
+    body: Body,
+    key: str,
+    effect: bytes,
+    change: Callable[[PipelineStore], Awaitable[str | None]],
+) -> str | None:
+    """Make a change, with a key only once; return the id of what it has created."""
+    site, app = console_of(request).jobs.site, request.app.state.application
+
+    def through(client: JobClient) -> Awaitable[str | None]:
+        return change(PipelineStore(client, site.places, site.timer, codecs=app and app.codecs))
+
+    if not key:
+        return await through(site.client)
+    receipt = await write_once(Receipts.of(request, key, body, site.places.outbox), effect, through)
+    assert receipt is not None
+    return created_id(receipt)
+
+
+OPERATIONS = [
+    Operation("POST", "/pipelines", start_pipeline),
+    Operation("GET", "/pipelines/{id}", get_pipeline),
+    Operation("GET", "/pipelines/{id}/results/{stage}", get_stage_results),
+    Operation("POST", "/pipelines/{id}/signals", signal_pipeline),
+    Operation("POST", "/pipelines/{id}/retry", retry_pipeline),
+    Operation("POST", "/pipelines/{id}/cancel", cancel_pipeline),
+]

@@ -1,0 +1,46 @@
+"""The routes of all operations, and of their description."""
+
+from functools import cache
+from http import HTTPMethod
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Match, Route
+
+from coord.workers.console.request_guard import V1
+from coord.workers.console.responses import error_response, get
+from coord.workers.console.v1 import backfills, job_results, jobs, pipelines
+from coord.workers.console.v1.openapi import Json, describe
+
+OPERATIONS = [
+    each for part in (jobs, job_results, pipelines, backfills) for each in part.OPERATIONS
+]
+
+
+@cache
+def _description() -> Json:
+    return describe(OPERATIONS)
+
+
+async def show_description(request: Request) -> Json:
+    """Return the OpenAPI description; it needs no log-in."""
+    return _description() | {"servers": [{"url": request.scope["root_path"] + V1}]}
+
+
+async def _refuse(request: Request) -> Response:
+    matching = (each for each in ROUTES if each.matches(request.scope)[0] is Match.PARTIAL)
+    allowed = ", ".join(sorted(method for each in matching for method in each.methods or ()))
+    if not allowed:
+        return error_response(f"unknown path; see {V1}/openapi.json", 404)
+    response = error_response(f"this path allows only {allowed}", 405)
+    response.headers["allow"] = allowed
+    return response
+
+
+ROUTES: list[Route] = [
+    get("/openapi.json", show_description),
+    get(f"{V1}/openapi.json", show_description),
+    *(Route(V1 + each.path, each.respond, methods=[each.method]) for each in OPERATIONS),
+]
+FALLBACK = Route(V1 + "/{rest:path}", _refuse, methods=list(HTTPMethod))
+"""Answers 404 or 405 where the route of the pages would match."""
