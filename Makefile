@@ -25,6 +25,7 @@ MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 PATHS := $(wildcard coord tests examples benchmarks)
 NODE_BIN := .ci/console/node_modules/.bin
+TYPESCRIPT := examples/typescript
 BIOME = $(NODE_BIN)/biome check --config-path .ci/console --error-on-warnings workers/console/pages/*.js
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Older versions of pip know no dependency groups.
@@ -53,6 +54,14 @@ $(NODE_BIN)/.stamp: .ci/console/package-lock.json
 	@command -v npm >/dev/null || { echo "checking the console's scripts needs Node.js with npm" >&2; exit 1; }
 	npm ci --prefix .ci/console --no-audit --no-fund --loglevel error
 	@touch $@
+
+$(TYPESCRIPT)/node_modules/.stamp: $(TYPESCRIPT)/package-lock.json
+	if command -v npm >/dev/null; then npm ci --prefix $(TYPESCRIPT) --ignore-scripts --no-audit --no-fund --loglevel error && touch $@; fi
+
+# In an environment of its own, so that its pytest plugin stays out of the other tests.
+build/schemathesis/bin/st: | $(VENV)/.stamp
+	$(BIN)/python -m venv build/schemathesis
+	build/schemathesis/bin/pip install --quiet --disable-pip-version-check 'schemathesis~=4.32.5'
 
 $(VENV)/.docs-stamp: $(VENV)/.stamp
 	$(INSTALL) --group docs
@@ -109,7 +118,7 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/perf
 
 test-long: test-medium test-heavy ## run the simulations, and the tests that start clusters, workers and browsers
 
-test-medium: bytecode ## run the part of test-long that CI runs
+test-medium: bytecode $(TYPESCRIPT)/node_modules/.stamp ## run the part of test-long that CI runs
 	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED) $(HEAVY)) $(LONG)
 
 test-heavy: bytecode ## run the rest of test-long
@@ -126,6 +135,9 @@ test-macos: ## run `make test` under a mask that makes Linux look like macOS
 
 test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
 	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
+
+test-openapi: bytecode build/schemathesis/bin/st ## check the HTTP API against its description with Schemathesis, which gets OPTIONS
+	$(BIN)/python -m tests.workers.console.v1.conformance build/schemathesis/bin/st $(OPTIONS)
 
 test-web: ## test the web integrations, also with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
 	@PYTHON="$(PYTHON)" .ci/test-web

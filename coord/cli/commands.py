@@ -66,6 +66,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
     },
     "Control access": {
         "auth": ("auth:auth", "Require log-ins, or stop requiring them."),
+        "token": ("named_tokens:token", "Manage tokens for programs."),
         "user": ("user:user", "Manage users and their roles."),
         "role": ("role:role", "Manage roles and their permissions."),
         "cert": ("cert:cert", "Create and renew TLS certificates."),

@@ -15,7 +15,7 @@ import attrs
 import msgspec
 from attrs import field, frozen
 
-from coord.aliases import ALIAS, Aliases, Duration, alias_of, aliased, unit_of
+from coord.aliases import ALIAS, Aliases, Duration, alias_of, aliased, resolved_names, unit_of
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.workers.jobs.checks import (
     ATTEMPTS_MAX,
@@ -329,15 +329,16 @@ def resolve_options(given: Mapping[str, object]) -> dict[str, Any]:
 
 
 def options_from_data(data: Mapping[str, object]) -> dict[str, Any]:
-    """Like `resolve_options`, for JSON or YAML, where objects are dicts and `at` is a text."""
-    options = resolve_options(data)
+    """Like `resolve_options`, for JSON or YAML, where objects are dicts and times are texts."""
+    resolve_options(dict.fromkeys(data))  # refuses unknown names in the same words
+    options = resolved_names(data, tuple(OPTIONS))
     for name, value in options.items():
         try:
             if isinstance(value, dict) and (from_dict := OPTIONS[name].from_dict):
-                options[name] = from_dict(**value)
+                options[name] = from_dict(**resolved_names(value, tuple(from_dict.__annotations__)))
             elif name == "at":
                 options[name] = msgspec.convert(value, datetime | None)
-        except (TypeError, msgspec.ValidationError) as error:
+        except (Misuse, TypeError, msgspec.ValidationError) as error:
             raise error_from(ErrorCode.INVALID_OPTION, f"{name}: {error}") from None
     return options
 

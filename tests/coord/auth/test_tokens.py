@@ -1,9 +1,12 @@
 """Tokens: made with the password, checked with the stored data, and worth nothing when changed."""
 
+import json
+from pathlib import Path
+
 import pytest
 
 from coord.auth import scram, tokens
-from coord.auth.records import Verifier
+from coord.auth.records import Verifier, named_tokens
 from coord.errors import Misuse
 
 _SALT = b"s" * scram.SALT_BYTES
@@ -54,3 +57,11 @@ def test_other_texts_are_no_tokens(text: str) -> None:
 def test_its_secret_is_not_shown() -> None:
     token = tokens.issue("ann", _SALTED, 1000)
     assert repr(token.secret) not in repr(token)
+
+
+def test_a_stored_named_token_goes_on_logging_in() -> None:
+    golden = json.loads((Path(__file__).parents[2] / "golden/named-token-1.json").read_text())
+    token, kept = tokens.parse(golden["text"]), named_tokens.decode(bytes.fromhex(golden["record"]))
+    assert (tokens.name_of(token.head), kept.user, kept.edition) == ("checkout", "shop", 7)
+    assert scram.is_proof(kept.verifier, b"dialogue", scram.proof(token.secret, b"dialogue"))
+    assert not scram.is_proof(kept.verifier, b"dialogue", scram.proof(bytes(32), b"dialogue"))

@@ -1,7 +1,7 @@
 """Operations that run a schedule for past due times, and list its runs."""
 
 from datetime import datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
@@ -9,7 +9,7 @@ from starlette.requests import Request
 from coord.workers.console.api.runs import PAGE_RUNS, RUNS_MAX
 from coord.workers.console.console import console_of
 from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, write_once
-from coord.workers.console.v1.operation import Body, Done, Operation
+from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import RunStatus
@@ -36,7 +36,7 @@ class NewBackfill(Period, frozen=True):
     """A period, how many of its runs may run at once (0 for all), and their parameters."""
 
     max_running: int | None = None
-    params: dict[str, Any] = msgspec.field(default_factory=dict)
+    params: JsonObject = msgspec.field(default_factory=dict)
 
 
 class BackfillPlan(msgspec.Struct):

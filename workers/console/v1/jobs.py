@@ -12,7 +12,7 @@ from coord.workers.console.api.flows import SignalBody, send_signal
 from coord.workers.console.console import console_of
 from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, write_once
 from coord.workers.console.v1.job_results import Id, JobState
-from coord.workers.console.v1.operation import Body, Done, Operation
+from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation
 from coord.workers.console.v1.options import Options
 from coord.workers.jobs.job import JobId
 
@@ -23,7 +23,7 @@ class NewJob(Body, frozen=True):
     """A call of the job function `name`, with its arguments by name."""
 
     name: Annotated[str, msgspec.Meta(examples=["total"])]
-    args: dict[str, Any] = msgspec.field(default_factory=dict)
+    args: JsonObject = msgspec.field(default_factory=dict)
     options: Options = msgspec.field(default_factory=Options)
 
 

@@ -17,13 +17,17 @@ from coord.workers.console.responses import failure_response, json_response, rea
 
 HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
 WAIT_S_MAX = 50  # proxies usually give up after 60 s
+# Generators of clients take an object without this keyword for an empty one.
+JsonObject = Annotated[
+    dict[str, Any], msgspec.Meta(extra_json_schema={"additionalProperties": True})
+]
 Wait = Annotated[
     int, msgspec.Meta(ge=0, le=WAIT_S_MAX, description="Seconds to wait for the end, at most.")
 ]
 
 
-class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The base of request bodies."""
+class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The base of request bodies. A new field with a default does not change their hashes."""
 
 
 class Done(msgspec.Struct):

@@ -15,7 +15,7 @@ from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
 from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, created_id, write_once
 from coord.workers.console.v1.job_results import decoding_codecs, explaining_codecs, json_value
-from coord.workers.console.v1.operation import Body, Done, Operation, Wait
+from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation, Wait
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
@@ -30,10 +30,10 @@ _EXAMPLE = {"name": "report", "stages": [{"name": "sum", "jobs": [{"name": "tota
 class NewPipeline(Body, frozen=True):
     """A pipeline as in a JSON file, with the day or time and the parameters for `ctx.run`."""
 
-    pipeline: Annotated[dict[str, Any], msgspec.Meta(examples=[_EXAMPLE])]
+    pipeline: Annotated[JsonObject, msgspec.Meta(examples=[_EXAMPLE])]
     due: str | None = None
     zone: str = "UTC"
-    params: dict[str, Any] | None = None
+    params: JsonObject | None = None
 
 
 class StartedPipeline(msgspec.Struct):

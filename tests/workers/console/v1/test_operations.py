@@ -179,6 +179,13 @@ def test_concurrent_repetitions_make_one_job(api, queue, policy):
     assert api.count(queue) == 1
 
 
+def test_the_key_of_a_receipt_is_the_same_in_every_version(api):
+    job = api("/jobs", echo("golden", queue="golden"), key="golden")["id"]
+    golden = (Path(__file__).parents[3] / "golden/http-receipt-1.txt").read_text().strip()
+    keys = (kv.key.decode() for kv in api.root.get(PLACES.outbox, prefix=True).kvs)
+    assert [key.removesuffix(job) for key in keys if key.endswith(job)] == [golden]
+
+
 def test_a_call_that_gave_way_is_not_enqueued_by_its_repetition(api, queue):
     body = echo(queue=queue, unique={"key": queue, "policy": "keep"})
     holder = api("/jobs", body)["id"]
@@ -303,7 +310,7 @@ def test_refusals_of_the_protocol_are_json(api):
 
 
 @pytest.mark.foreign
-@pytest.mark.skipif(not (EXAMPLE / "node_modules").exists(), reason="make test-openapi installs it")
+@pytest.mark.skipif(not (EXAMPLE / "node_modules").exists(), reason="make test-medium installs it")
 def test_the_typescript_example_runs_with_a_generated_client(api, proxy):
     environment = os.environ | {"COORD_URL": proxy, "COORD_TOKEN": api.tokens["operator"]}
     for script in ("build", "start"):
