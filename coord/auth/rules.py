@@ -17,6 +17,7 @@ from coord.auth.places import (
     narrowed,
 )
 from coord.auth.rights import Rights, sequence_span, span_of
+from coord.protocol.expansion import expand
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
     ChangeMembers,
@@ -25,6 +26,7 @@ from coord.protocol.requests import (
     Compact,
     Compare,
     DeleteRange,
+    ForEach,
     GiveBack,
     HashState,
     Invalid,
@@ -120,6 +122,10 @@ def _txn(rights: Rights, op: Txn, keys_of: KeysOf) -> str:
     return ""
 
 
+def _for_each(rights: Rights, op: ForEach, keys_of: KeysOf) -> str:
+    return "" if rights.is_root else _txn(rights, expand(op), keys_of)
+
+
 def _claim(rights: Rights, op: Claim, keys_of: KeysOf) -> str:
     for prefix in (op.source, op.target):
         if SYSTEM.startswith(prefix):
@@ -181,6 +187,7 @@ RULES: dict[type, Callable[[Rights, Any, KeysOf], str]] = {
     Compare: _range,
     WatchCreate: _range,
     Txn: _txn,
+    ForEach: _for_each,
     Claim: _claim,
     GiveBack: _give_back,
     LeaseRevoke: _revoke,

@@ -22,7 +22,8 @@ from coord.client.ops import Text
 from coord.client.session import Session
 from coord.client.settings import Settings, check_blocked
 from coord.client.watch import Watch
-from coord.errors import ErrorCode, Refused
+from coord.errors import CoordError, ErrorCode, Refused
+from coord.protocol.expansion import expand_all, expansion_bytes
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
     ClaimReply,
@@ -44,10 +45,13 @@ from coord.protocol.requests import (
     RangeReply,
     SortOrder,
     SortTarget,
+    Txn,
     TxnOp,
     TxnReply,
     WriteOp,
 )
+
+_EXPANSIONS = 256  # after a member has not known ForEach; by then it may have been upgraded
 
 
 class Client(NodeCalls):
@@ -71,6 +75,7 @@ class Client(NodeCalls):
         self._driver = Driver(settings)
         self._endpoints = settings.endpoints
         self._sessions: set[Session] = set()
+        self._expansions_left = 0
 
     def __await__(self) -> Generator[object, None, Client]:
         yield from self._driver.start().__await__()
@@ -307,7 +312,7 @@ class Client(NodeCalls):
         if timeout is not None:
             timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.txn(compare, success, failure)
-        ask = self._read if ops.is_read_only(request) else self._write
+        ask = self._read if ops.is_read_only(request) else self._write_txn
         return cast(TxnReply, await ask(request, timeout_ms))
 
     async def claim(
@@ -515,6 +520,19 @@ class Client(NodeCalls):
         if not self._driver.is_running:
             await self._driver.start()
         return await self._driver.write(request, timeout_ms)
+
+    async def _write_txn(self, request: Txn, timeout_ms: float | None) -> Any:
+        """Write a transaction; expanded, if a member of an older version cannot decode it."""
+        if self._expansions_left and expansion_bytes((request,)):
+            self._expansions_left -= 1
+            request = expand_all(request)
+        try:
+            return await self._write(request, timeout_ms)
+        except CoordError as error:
+            if error.code is not ErrorCode.MALFORMED or not expansion_bytes((request,)):
+                raise
+        self._expansions_left = _EXPANSIONS
+        return await self._write(expand_all(request), timeout_ms)
 
     def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._sessions.add(session)

@@ -17,12 +17,14 @@ import msgspec
 from coord.aliases import Duration, required, to_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
+from coord.protocol.expansion import expansion_bytes
 from coord.protocol.requests import (
     Claim,
     Compare,
     CompareResult,
     CompareTarget,
     DeleteRange,
+    ForEach,
     GiveBack,
     LeaseGrant,
     Put,
@@ -270,7 +272,7 @@ def txn(
         if not isinstance(condition, Compare):
             raise _wrong_kind("compare", condition)
     for operation in (*built.success, *built.failure):
-        if not isinstance(operation, (Put, DeleteRange, Range, Txn, Claim, GiveBack)):
+        if not isinstance(operation, (Put, DeleteRange, Range, Txn, Claim, GiveBack, ForEach)):
             raise _wrong_kind("operation", operation)
     return built
 
@@ -299,14 +301,14 @@ def is_read_only(request: Txn) -> bool:
 
 
 def size_bytes(request: WriteOp) -> int:
-    """Return the approximate size of `request` in a frame.
+    """Return the approximate size of `request` in a frame, with each ForEach expanded.
 
     Raises:
         Misuse: the transaction is too large, or has a value that cannot be encoded.
     """
     if type(request) is Put:
         return len(request.key) + len(request.value) + _FIELDS_BYTES
-    encoded_bytes = encodable_bytes(request)
+    encoded_bytes = encodable_bytes(request) + expansion_bytes((request,))
     if type(request) is Txn and encoded_bytes > limits.REQUEST_BYTES_MAX:
         raise error_from(
             ErrorCode.REQUEST_TOO_LARGE,

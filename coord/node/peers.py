@@ -17,6 +17,7 @@ DEGRADATION_LEVEL = 3  # the leader raises the space alarms, by the troubles tha
 PACKED_LEVEL = 4  # snapshots with packed keys
 BUDGET_LEVEL = 5  # entries with a budget
 PARTS_LEVEL = 6  # incremental snapshots
+FOR_EACH_LEVEL = 6  # the operation ForEach
 FEATURE_LEVEL = PARTS_LEVEL
 """The protocol edition of this version."""
 

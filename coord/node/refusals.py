@@ -14,6 +14,7 @@ from coord.errors import CoordError, ErrorCode, ProtocolError
 from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.codec import Codec, client_frames, node_frames
+from coord.protocol.expansion import expansion_bytes
 from coord.protocol.frames import FrameRejected, WriteFrame
 from coord.protocol.requests import ErrorReply, Invalid, Put, ReadOp, Reply, SetAlarm, WriteOp
 from coord.store.checks import check_write
@@ -79,6 +80,8 @@ def explain_write(raw: bytes | memoryview) -> WriteOp:
         op = _write_ops.decode(raw)
     except ProtocolError as error:
         return _explain_undecodable(_untyped(raw), str(error))
+    if expansion_bytes((op,)):  # its limit is that of a whole frame; the client sends it expanded
+        return Invalid(ErrorCode.MALFORMED, "ForEach in a frame with a malformed operation")
     problem = _check(op)
     return op if problem is None else Invalid(problem.code, problem.detail)
 
@@ -112,8 +115,8 @@ def _explain_undecodable(untyped: Any, reason: str) -> Invalid:
     return Invalid(ErrorCode.MALFORMED, reason)
 
 
-def sanitize_write_frame(frame: WriteFrame) -> WriteFrame | None:
-    """Replace operations that the store would never accept.
+def sanitize_write_frame(frame: WriteFrame, size_bytes: int = 0) -> WriteFrame | None:
+    """Replace operations that the store would never accept, in a frame of `size_bytes`.
 
     Returns:
         None if all are valid (the usual case), else the frame with Invalid in their places.
@@ -124,7 +127,13 @@ def sanitize_write_frame(frame: WriteFrame) -> WriteFrame | None:
         for at, op in enumerate(frame.ops)
         if type(op) is not Put or op.ignore_value or op.ignore_lease or op.sequence
     ]
-    problems = {at: found for at in suspects if (found := _check(frame.ops[at]))}
+    if not suspects:
+        return None
+    if size_bytes + expansion_bytes(frame.ops) > limits.FRAME_BYTES_MAX:
+        detail = f"its frame expands to more than {limits.FRAME_BYTES_MAX} bytes"
+        problems = dict.fromkeys(suspects, ErrorReply(ErrorCode.REQUEST_TOO_LARGE, detail))
+    else:
+        problems = {at: found for at in suspects if (found := _check(frame.ops[at]))}
     if not problems:
         return None
     ops = tuple(

@@ -14,6 +14,7 @@ from msgspec import Meta
 from coord.protocol import limits
 from coord.protocol.model import Event
 from coord.protocol.requests import (
+    ForEach,
     Id,
     Key,
     LeaseKeepAlive,
@@ -26,6 +27,7 @@ from coord.protocol.requests import (
 )
 
 _RENEWALS = {LeaseKeepAlive}
+_NESTING = {Txn, ForEach}
 
 PROTOCOL_VERSION = 1
 
@@ -301,8 +303,10 @@ def only_renews(frame: WriteFrame) -> bool:
 def work_of(ops: Sequence[WriteOp | TxnOp], depth: int = 0) -> int:
     """Estimate the work of applying writes: their number, with those inside transactions."""
     work = len(ops)
-    if depth < limits.TXN_DEPTH_MAX and Txn in map(type, ops):
+    if depth < limits.TXN_DEPTH_MAX and not _NESTING.isdisjoint(map(type, ops)):
         for op in ops:
             if type(op) is Txn:
                 work += work_of((*op.success, *op.failure), depth + 1)
+            elif type(op) is ForEach:
+                work += op.rows * len(op.columns)
     return work

@@ -162,16 +162,63 @@ class GiveBack(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=6):
     create_revision: Count
 
 
+class Column(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One key of each row of a ForEach, which is put or deleted; no `values` means empty ones."""
+
+    prefix: Key
+    values: tuple[Value, ...] = ()
+    lease: Id = 0
+    delete: bool = False
+
+    def value(self, row: int) -> bytes:
+        """Return the value to put in a row."""
+        return self.values[row] if self.values else b""
+
+
+class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):
+    """A short form of a nested transaction that repeats the same edits; see expansion.py.
+
+    With `items`, the keys of a row are the prefixes followed by its item. A row is skipped unless
+    the field `target` of its first key equals its fence. Without `items`, a row is a sequenced put
+    in the first column, and puts with the same sequence in the others.
+
+    The answer is that of the expansion. Unless a row was skipped, its `replies` are left out, but
+    for that of the first sequenced put.
+    """
+
+    columns: Annotated[tuple[Column, ...], Meta(min_length=1, max_length=limits.TXN_OPS_MAX)]
+    items: Annotated[tuple[Key, ...], Meta(max_length=limits.TXN_OPS_MAX)] = ()
+    fences: tuple[Count, ...] = ()
+    target: CompareTarget = CompareTarget.CREATE
+
+    def __post_init__(self) -> None:
+        """Refuse what has no expansion, also when it is decoded."""
+        rows = self.rows
+        if not rows or any(len(each.values) not in (0, rows) for each in self.columns):
+            raise ValueError("ForEach needs rows, and in a column a value for each or none")
+        if len(self.fences) != len(self.items) or self.target is CompareTarget.VALUE:
+            raise ValueError("ForEach needs a number as the fence of each item")
+        if not self.items and any(each.delete for each in self.columns):
+            raise ValueError("ForEach needs items to delete")
+        if any(each.prefix.startswith(b"\xff") for each in self.columns):
+            raise ValueError("a prefix of ForEach must not begin like the keys of users and roles")
+
+    @property
+    def rows(self) -> int:
+        """The number of rows."""
+        return len(self.items or self.columns[0].values)
+
+
 class Txn(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """If all compares are true, run `success` in order, else `failure`; all at one revision."""
 
     compare: Annotated[tuple[Compare, ...], Meta(max_length=limits.TXN_OPS_MAX)] = ()
     success: Annotated[
-        tuple["Put | DeleteRange | Range | Txn | Claim | GiveBack", ...],
+        tuple["Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach", ...],
         Meta(max_length=limits.TXN_OPS_MAX),
     ] = ()
     failure: Annotated[
-        tuple["Put | DeleteRange | Range | Txn | Claim | GiveBack", ...],
+        tuple["Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach", ...],
         Meta(max_length=limits.TXN_OPS_MAX),
     ] = ()
 
@@ -314,7 +361,7 @@ class ReadLog(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=28):
     first: Id = 0
 
 
-TxnOp = Put | DeleteRange | Range | Txn | Claim | GiveBack
+TxnOp = Put | DeleteRange | Range | Txn | Claim | GiveBack | ForEach
 WriteOp = (
     Put
     | DeleteRange

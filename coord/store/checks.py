@@ -12,6 +12,7 @@ from coord.protocol.requests import (
     CompareTarget,
     DeleteRange,
     ErrorReply,
+    ForEach,
     GiveBack,
     Invalid,
     LeaseGrant,
@@ -48,7 +49,7 @@ def check_read(op: ReadOp) -> ErrorReply | None:
     if type(op) is Range:
         return _check_range(op)
     if type(op) is Txn:
-        error = _check_txn(op)
+        error = _check_lists(op, limits.TXN_OPS_MAX, 1)
         if error is None and not is_read_only(op):
             detail = "a transaction that writes must be sent as a write"
             return _error(ErrorCode.NOT_SUPPORTED, detail)
@@ -195,6 +196,8 @@ def _check_lists(op: Txn, budget: int, depth: int) -> ErrorReply | None:
                 error = _check_put(each)
             elif type(each) is Txn:
                 error = _check_lists(each, budget - longest, depth + 1)
+            elif type(each) is ForEach:
+                error = _check_rows(each, budget - longest, depth + 1)
             elif type(each) is Range:
                 error = _check_range(each)
             else:
@@ -202,6 +205,17 @@ def _check_lists(op: Txn, budget: int, depth: int) -> ErrorReply | None:
             if error is not None:
                 return error
     return None
+
+
+def _check_rows(op: ForEach, budget: int, depth: int) -> ErrorReply | None:
+    """Hold a ForEach to the limits of its expansion."""
+    if depth + bool(op.items) > limits.TXN_DEPTH_MAX:
+        return _error(ErrorCode.TOO_MANY_OPS, f"nested deeper than {limits.TXN_DEPTH_MAX}")
+    length = op.rows + len(op.columns) if op.items else op.rows * len(op.columns)
+    if length > budget:
+        return _error(ErrorCode.TOO_MANY_OPS, f"a list of {length}; at most {budget} here")
+    prefix = max([each.prefix for each in op.columns], key=len)
+    return check_key(prefix + max(op.items, key=len, default=bytes(SEQUENCE_BYTES)))
 
 
 def _check_compare(compare: Compare) -> ErrorReply | None:

@@ -1,13 +1,13 @@
 """Evaluates the compares of transactions. Summaries spare opening most packed keys."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import repeat
 from operator import attrgetter, eq, gt, lt, ne
 from typing import Any
 
 from coord.errors import ErrorCode
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, CompareResult, CompareTarget
+from coord.protocol.requests import Compare, CompareResult, CompareTarget, ForEach
 from coord.store.keyspace import Keyspace
 from coord.store.packed.block import Summary
 from coord.store.packed.table import overlapping
@@ -63,6 +63,13 @@ def holds(space: Keyspace, compare: Compare) -> bool:
         for block in overlapping(page.blocks, low, high)
         if not _is_proven(compare, block)
     )
+
+
+def fences_hold(space: Keyspace, op: ForEach) -> Iterator[bool]:
+    """Tell for each item whether its fence holds."""
+    prefix, current = op.columns[0].prefix, space.current
+    kvs = [current(prefix + item) or _NOTHING for item in op.items]
+    return map(eq, map(_FIELDS[op.target], kvs), op.fences)
 
 
 def _is_proven(compare: Compare, part: Summary) -> bool:

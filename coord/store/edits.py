@@ -13,7 +13,7 @@ from coord.store.rejection import Rejection
 from coord.store.spans import high_of
 
 SEQUENCE_BYTES = 20  # what a sequenced put appends: 16 hex digits of revision, 4 of place
-_PLACES_MAX = 0xFFFF
+PLACES_MAX = 0xFFFF
 _WRITTEN, _DELETED = Cause.WRITTEN, Cause.DELETED  # the members of an enum are slow to look up
 
 
@@ -59,8 +59,8 @@ def put(space: Keyspace, op: Put) -> PutReply:
 
 def _sequence(space: Keyspace) -> bytes:
     place = len(space.pending)
-    if place > _PLACES_MAX:
-        detail = f"a sequenced put after {place} changes; at most {_PLACES_MAX}"
+    if place > PLACES_MAX:
+        detail = f"a sequenced put after {place} changes; at most {PLACES_MAX}"
         raise Rejection(ErrorCode.TOO_MANY_OPS, detail)
     space.sequenced = b"%016x%04x" % (space.history.revision + 1, place)
     return space.sequenced

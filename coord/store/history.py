@@ -411,6 +411,8 @@ class History:
                 ]
             return [self._event(each, entry, revision) for each in changes]
         assert type(entry) is KeyValue, "revision is not kept"
+        if starts is not None and not entry.key.startswith(starts):
+            return []
         return [self._lone_event(entry, self.befores[at >> _SHIFT][at & _MASK], revision)]
 
     def event(self, revision: int, place: int) -> Event:

@@ -1,8 +1,9 @@
 """The current keys, and the pending revision.
 
-All changes of keys go through `write`, `remove` and `move`, except simple puts, for which plain.py
-has an inlined copy of `write`. They take effect at once and are recorded in `pending`. `commit`
-turns them into one revision, and `rollback` undoes them, so a failed operation leaves no trace.
+All changes of keys go through `write`, `remove` and their forms for many keys, except simple puts,
+for which plain.py has an inlined copy of `write`. They take effect at once and are recorded in
+`pending`. `commit` turns them into one revision, and `rollback` undoes them, so a failed operation
+leaves no trace.
 
 Live and deleted keys are sorted separately, so that scanning a queue does not pass its deleted
 items.
@@ -289,6 +290,7 @@ class Keyspace:
         latest, tombstones, origins = self.latest, self.tombstones, self.origins
         revision, claims = self.history.revision + 1, 1 if lease_id else 0
         befores: list[KeyValue] = list(map(self.changing, sources))  # type: ignore[arg-type]
+        meets_run = self._meets_run(targets)
         made: list[KeyValue] = []
         revived: list[bytes] = []
         unclaimed: list[bytes] = []
@@ -298,7 +300,7 @@ class Keyspace:
             gone = tombstones[key] = KeyValue(key, b"", 0, revision, 0)
             if (old := tombstones.pop(target, None)) is not None:
                 revived.append(target)
-            elif self.runs:
+            elif meets_run:
                 old = self.tombstone_in_run(target)
             latest[target] = kv = KeyValue(
                 target, before.value, revision, revision, 1, lease_id, before.claims + claims
@@ -321,6 +323,64 @@ class Keyspace:
             self._claim(sources, targets, lease_id)
         return made
 
+    def create_all(self, keys: list[bytes], values: Iterable[bytes], lease_id: int) -> list[Change]:
+        """Write different new keys, under a lease with room; the caller records the changes."""
+        at = repeat(self.making)
+        made = list(map(KeyValue, keys, values, at, at, repeat(1), repeat(lease_id)))
+        befores: Iterable[KeyValue | None] = repeat(None)
+        revived = sorted(filter(self.tombstones.__contains__, keys))
+        if revived or self._meets_run(keys):
+            befores = list(map(self.tombstone_of, keys))
+            self.deleted.remove_sorted(revived)
+            for key in revived:
+                del self.tombstones[key]
+        self.latest.update(zip(keys, made, strict=True))
+        self.live.fresh.update(keys)
+        if lease_id:
+            self._attach(lease_id, keys)
+        return list(map(Change, made, befores, repeat(Cause.WRITTEN)))
+
+    def _meets_run(self, keys: list[bytes]) -> bool:
+        """Whether a large delete may have removed one of the keys."""
+        if not self.runs:
+            return False
+        least, greatest = min(keys), max(keys)
+        return any(run.least <= greatest and least <= run.greatest for run in self.runs)
+
+    def remove_all(self, keys: list[bytes]) -> list[Change | None]:
+        """Delete different keys; the caller records the changes, which are None for absent keys."""
+        found = list(map(self.changing, keys))
+        latest, tombstones, origins = self.latest, self.tombstones, self.origins
+        revision, cause = self.making, Cause.DELETED
+        changes: list[Change | None] = []
+        for before in found:
+            if before is None:
+                changes.append(None)
+                continue
+            key = before.key
+            del latest[key]
+            gone = tombstones[key] = KeyValue(key, b"", 0, revision, 0)
+            changes.append(Change(gone, before, cause))
+        befores = sorted(filter(None, found), key=_key)
+        removed = list(map(_key, befores))
+        self.live.remove_sorted(removed)
+        self.deleted.fresh.update(removed)
+        unclaimed = list(filter(origins.__contains__, removed))
+        for key in unclaimed:
+            self._forget_origin(key, origins[key])
+        self.origin_order.remove_sorted(unclaimed)
+        self._detach(befores)
+        return changes
+
+    def _attach(self, lease_id: int, keys: list[bytes]) -> None:
+        """Attach keys to a lease, or raise Rejection at the first for which it has no room."""
+        if self.leases.try_attach_all(lease_id, keys):
+            return
+        for key in keys:
+            if self.removals.left and self.leases.needs_exact_keys(lease_id):
+                self._detach_removed(lease_id)
+            self.leases.attach(lease_id, key)
+
     def _detach(self, kvs: list[KeyValue]) -> None:
         """Detach keys in ascending order from their leases."""
         by_lease: defaultdict[int, list[bytes]] = defaultdict(list)
@@ -332,16 +392,15 @@ class Keyspace:
 
     def _claim(self, sources: list[bytes], targets: list[bytes], lease_id: int) -> None:
         """Make new keys claimed ones."""
-        leases, origins, claimed = self.leases, self.origins, self.claimed
-        for source, key in zip(sources, targets, strict=True):
-            if self.removals.left and leases.needs_exact_keys(lease_id):
-                self._detach_removed(lease_id)
-            leases.attach(lease_id, key)
-            for scan in self.origin_scans:
+        self._attach(lease_id, targets)
+        for scan in self.origin_scans:
+            for key in targets:
                 scan.before_change(key, None)
+        origins, claimed = self.origins, self.claimed
+        for source, key in zip(sources, targets, strict=True):
             origins[key] = source
             claimed[source] = (*claimed[source], key) if source in claimed else (key,)
-            self.origin_order.fresh.add(key)
+        self.origin_order.fresh.update(targets)
 
     def remove_range(self, low: bytes, high: bytes | None) -> int:
         """Delete all keys of [low, high), as with `remove`; return their number."""

@@ -147,6 +147,15 @@ class Leases:
             lease.keys = self._sorted[lease_id] = SortedKeys(lease.keys)
         lease.keys.add(key)
 
+    def try_attach_all(self, lease_id: int, keys: list[bytes]) -> bool:
+        """Attach keys in one step, if the lease has a set with room for them; tell if it has."""
+        attached = self.table[lease_id].keys
+        most = min(SORTED_KEYS, limits.LEASE_KEYS_MAX - self.packed_counts.get(lease_id, 0))
+        if type(attached) is not set or len(attached) + len(keys) > most:
+            return False
+        attached.update(keys)
+        return True
+
     def detach(self, lease_id: int, key: bytes) -> None:
         """Detach a key from its lease."""
         keys = self.table[lease_id].keys

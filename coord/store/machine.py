@@ -30,6 +30,7 @@ from coord.protocol.requests import (
     CompactReply,
     DeleteRange,
     ErrorReply,
+    ForEach,
     GiveBack,
     Invalid,
     LeaseGrant,
@@ -637,6 +638,8 @@ def _writer_expired(detail: str) -> ErrorReply:
 
 def _grows(op: WriteOp | TxnOp, depth: int = 1) -> bool:
     """Whether an operation may need more space, and is refused during a space alarm."""
+    if type(op) is ForEach:
+        return not all(column.delete for column in op.columns)
     if type(op) is not Txn:
         return type(op) is Put or type(op) is LeaseGrant
     if depth > limits.TXN_DEPTH_MAX:

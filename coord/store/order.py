@@ -82,7 +82,8 @@ class OrderedKeys(Generic[K]):
 
     def remove_sorted(self, keys: list[K]) -> None:
         """Remove existing keys in ascending order; this is faster for many adjacent keys."""
-        if not keys:
+        if self.fresh.issuperset(keys):
+            self.fresh.difference_update(keys)
             return
         if self.fresh and not self.fresh.isdisjoint(keys):
             self.fold()

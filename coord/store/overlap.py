@@ -9,7 +9,8 @@ are not checked.
 
 from bisect import bisect_right
 
-from coord.protocol.requests import DeleteRange, Put, Txn, TxnOp
+from coord.protocol.expansion import expand_all
+from coord.protocol.requests import DeleteRange, ForEach, Put, Txn, TxnOp
 from coord.store.spans import high_of
 
 
@@ -30,6 +31,7 @@ def find_duplicate(op: Txn) -> bytes | None:
         once = set(puts)
         if len(once) == len(puts) and once.isdisjoint(deletes):
             return None
+    op = expand_all(op)
     try:
         for branch in (op.success, op.failure):
             _check(branch)
@@ -49,9 +51,16 @@ def _lists_keys(op: Txn, puts: list[bytes], deletes: list[bytes]) -> bool:
                 if each.range_end:
                     return False
                 deletes.append(each.key)
+            elif type(each) is ForEach:
+                for column in each.columns:
+                    (deletes if column.delete else puts).extend(_keys(column.prefix, each))
             elif type(each) is Txn and not _lists_keys(each, puts, deletes):
                 return False
     return True
+
+
+def _keys(prefix: bytes, op: ForEach) -> list[bytes]:
+    return [prefix + item for item in op.items]
 
 
 class _Deletes:

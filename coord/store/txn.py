@@ -6,15 +6,18 @@ effect.
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
 from typing import Any
 
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode
 from coord.protocol import limits
+from coord.protocol.expansion import expand
 from coord.protocol.requests import (
     Claim,
     DeleteRange,
+    ForEach,
     GiveBack,
     Put,
     Range,
@@ -25,7 +28,8 @@ from coord.protocol.requests import (
     TxnReply,
 )
 from coord.store.claims import claim, give_back
-from coord.store.compares import holds
+from coord.store.columns import apply_columns
+from coord.store.compares import fences_hold, holds
 from coord.store.compares import wrong_value_type as wrong_value_type  # released here
 from coord.store.edits import delete, put
 from coord.store.keyspace import Keyspace
@@ -57,7 +61,7 @@ def run_txn(space: Keyspace, op: Txn, handlers: Handlers | None = None) -> TxnRe
 def _choose(space: Keyspace, op: Txn, path: list[bool], depth: int) -> None:
     """Evaluate the compares of the selected branches, depth first, into `path`."""
     if depth > limits.TXN_DEPTH_MAX:
-        raise Rejection(ErrorCode.TOO_MANY_OPS, f"nested deeper than {limits.TXN_DEPTH_MAX}")
+        raise _too_deep()
     succeeded = True
     for compare in op.compare:
         if not holds(space, compare):
@@ -67,6 +71,14 @@ def _choose(space: Keyspace, op: Txn, path: list[bool], depth: int) -> None:
     for each in op.success if succeeded else op.failure:
         if type(each) is Txn:
             _choose(space, each, path, depth + 1)
+        elif type(each) is ForEach:
+            if depth + 1 + bool(each.items) > limits.TXN_DEPTH_MAX:
+                raise _too_deep()
+            path += fences_hold(space, each)
+
+
+def _too_deep() -> Rejection:
+    return Rejection(ErrorCode.TOO_MANY_OPS, f"nested deeper than {limits.TXN_DEPTH_MAX}")
 
 
 def _run(space: Keyspace, op: Txn, path: Iterator[bool], handlers: Handlers) -> TxnReply:
@@ -76,10 +88,20 @@ def _run(space: Keyspace, op: Txn, path: Iterator[bool], handlers: Handlers) -> 
     for each in op.success if succeeded else op.failure:
         if type(each) is Txn:
             replies.append(_run(space, each, path, handlers))
+        elif type(each) is ForEach:
+            replies.append(_run_rows(space, each, list(islice(path, len(each.items)))))
         else:
             replies.append(handlers[type(each)](space, each))
     space.meter.spend(_OPERATION_WORK * (len(op.compare) + len(replies)))
     return TxnReply(space.shown_revision, succeeded, tuple(replies))
+
+
+def _run_rows(space: Keyspace, op: ForEach, held: list[bool]) -> TxnReply:
+    """Run the rows whose fences have held."""
+    if all(held) and (reply := apply_columns(space, op)):
+        return reply
+    reply = _run(space, expand(op), iter((True, *held)), _HANDLERS)
+    return replace(reply, replies=() if op.items else reply.replies[:1]) if all(held) else reply
 
 
 def _read(space: Keyspace, op: Range) -> RangeReply:

@@ -14,6 +14,7 @@ from coord.errors import ErrorCode
 from coord.node.clients.writes import WriteBatch
 from coord.node.memory_plan import MemoryAlarm
 from coord.protocol.codec import client_frames
+from coord.protocol.expansion import expand_all
 from coord.protocol.limits import KIB, MIB
 from coord.protocol.requests import (
     Claim,
@@ -63,7 +64,7 @@ class GrowthFilter:
         """Whether an operation may be proposed."""
         if (use_reserve and self.alarm is MemoryAlarm.FULL) or touches_system(op):
             return True
-        return self._growth((op,), use_reserve or self.alarm is MemoryAlarm.FULL) <= 0
+        return self._growth((expand_all(op),), use_reserve or self.alarm is MemoryAlarm.FULL) <= 0
 
     def _growth(self, ops: Iterable[WriteOp | TxnOp], has_sessions: bool) -> int:
         """Return the most bytes that operations may add, apart from what is always allowed."""

@@ -147,7 +147,7 @@ class Intake:
                 self._take_malformed(route, payload, now_ms)
                 continue
             if type(frame) is WriteFrame:
-                sanitized = sanitize_write_frame(frame)
+                sanitized = sanitize_write_frame(frame, len(payload))
                 if sanitized is None:
                     self._take_write(route, payload, frame, now_ms)
                 else:

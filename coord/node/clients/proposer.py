@@ -17,7 +17,7 @@ from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
 from coord.node.membership.host_stats import HostStats
 from coord.node.membership.memory_policy import MemoryPolicy
-from coord.node.peers import USERS_LEVEL, Forward, ForwardRejected, peer_frames
+from coord.node.peers import FOR_EACH_LEVEL, USERS_LEVEL, Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
@@ -100,7 +100,12 @@ class Proposer:
             # Without entries, this node would not learn what came of a write.
             self._reject(self._writes.empty_drain(), ErrorCode.NO_LEADER)
         else:
-            self._forward(self._writes.empty_drain(), soft_state.leader)
+            for part in self._readable(self._writes.empty_drain()).parts():
+                self._forward(part, soft_state.leader)
+
+    def _readable(self, drain: WriteBatch) -> WriteBatch:
+        """Return the frames in a form that all members can decode."""
+        return drain if self._directory.all_support(FOR_EACH_LEVEL) else drain.expanded()
 
     def send_renewals(self, now_ms: float) -> None:
         """Like `send`, but only for renewals, which can be checked without the store."""
@@ -128,6 +133,7 @@ class Proposer:
             drain, self._unscreened = self._unscreened, WriteBatch()
         if not drain.frames:
             return
+        drain = self._readable(drain)
         if self.screening.is_needed(drain, applied):
             self._screen(drain, now_ms)
         else:

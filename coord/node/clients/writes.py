@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 
 import attrs
+from msgspec.structs import replace
 
 from coord.auth.places import SYSTEM
 from coord.auth.policy import ANONYMOUS, Identity
@@ -18,6 +19,7 @@ from coord.node.peers import ForwardRejected
 from coord.node.refusals import named
 from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch, node_frames
+from coord.protocol.expansion import expand_all, expansion_bytes
 from coord.protocol.frames import Batch, Budget, WriteFrame, WriteRejected, WriteReply, only_renews
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import ErrorReply, LeaseKeepAliveReply, PutReply, Reply
@@ -82,6 +84,16 @@ class WriteBatch:
     def items(self) -> Iterator[tuple[bytes, WriteFrame, Origin, Identity]]:
         """Yield each frame with its bytes, source and user."""
         return zip(self.encoded, self.frames, self.origins, self.identities, strict=True)
+
+    def expanded(self) -> "WriteBatch":
+        """Return the frames for members that do not know ForEach."""
+        batch = WriteBatch()
+        for encoded, frame, origin, identity in self.items():
+            if expansion_bytes(frame.ops):
+                frame = replace(frame, ops=tuple(map(expand_all, frame.ops)))
+                encoded = client_frames.encode(frame)
+            batch.add(encoded, frame, origin, identity)
+        return batch
 
     def parts(self) -> Iterator["WriteBatch"]:
         """Split into batches that each fit into one log entry; normally only one."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode
 from coord.protocol import limits
+from coord.protocol.expansion import expand
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import (
     AlarmReply,
@@ -25,6 +26,7 @@ from coord.protocol.requests import (
     DeleteRange,
     DeleteReply,
     ErrorReply,
+    ForEach,
     GiveBack,
     GiveBackReply,
     LeaseGrant,
@@ -116,6 +118,7 @@ class DumbStore:
         return reply
 
     def _grows(self, op: Any) -> bool:
+        op = expand(op) if isinstance(op, ForEach) else op
         if isinstance(op, Txn):
             return any(self._grows(each) for each in op.success + op.failure)
         return isinstance(op, Put | LeaseGrant)
@@ -252,16 +255,26 @@ class DumbStore:
 
     def _depth(self, op: Txn, before: dict[bytes, KeyValue]) -> int:
         branch = op.success if self._all_hold(op, before) else op.failure
+        branch = tuple(expand(each) if isinstance(each, ForEach) else each for each in branch)
         return 1 + max([0, *(self._depth(each, before) for each in branch if type(each) is Txn)])
 
     def _run_txn(self, op: Txn, before: dict[bytes, KeyValue]) -> TxnReply:
         succeeded = self._all_hold(op, before)
         replies = []
         for each in op.success if succeeded else op.failure:
-            replies.append(
-                self._run_txn(each, before) if isinstance(each, Txn) else self._do(each)
-            )  # fmt: skip
+            if isinstance(each, Txn):
+                replies.append(self._run_txn(each, before))
+            elif isinstance(each, ForEach):
+                replies.append(self._for_each(each, before))
+            else:
+                replies.append(self._do(each))
         return TxnReply(self._shown, succeeded, tuple(replies))
+
+    def _for_each(self, op: ForEach, before: dict[bytes, KeyValue]) -> TxnReply:
+        reply = self._run_txn(expand(op), before)
+        if any(isinstance(row, TxnReply) and not row.succeeded for row in reply.replies):
+            return reply
+        return replace(reply, replies=() if op.items else reply.replies[:1])
 
     def _all_hold(self, op: Txn, before: dict[bytes, KeyValue]) -> bool:
         return all(self._holds(compare, before) for compare in op.compare)

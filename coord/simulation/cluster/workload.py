@@ -14,11 +14,13 @@ import attrs
 from coord.protocol.requests import (
     Claim,
     ClaimReply,
+    Column,
     Compact,
     Compare,
     CompareResult,
     CompareTarget,
     DeleteRange,
+    ForEach,
     GiveBack,
     LeaseGrant,
     LeaseGrantReply,
@@ -244,6 +246,9 @@ class Workload:
     # --- jobs -------------------------------------------------------------------------------
 
     def _enqueue(self) -> Wish:
+        if self._luck.randrange(3) == 0:
+            values = (self._value(), self._value())
+            return WriteWish(Txn((), (ForEach((Column(QUEUE, values),)),)))
         return WriteWish(Put(QUEUE, self._value(), sequence=True))
 
     def _claim(self) -> Wish:
@@ -256,6 +261,11 @@ class Workload:
     def _complete(self) -> Wish:
         if not self._claims:
             return self._claim()
+        if len(self._claims) > 1:
+            claims = (self._take_claim(), self._take_claim())
+            items = tuple(key.removeprefix(CLAIMS) for key, _ in claims)
+            tokens = tuple(token for _, token in claims)
+            return WriteWish(Txn((), (ForEach((Column(CLAIMS, delete=True),), items, tokens),)))
         key, token = self._take_claim()
         guard = Compare(key, CompareTarget.CREATE, CompareResult.EQUAL, token)
         return WriteWish(Txn((guard,), (DeleteRange(key),)))

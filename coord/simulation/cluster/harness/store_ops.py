@@ -5,11 +5,13 @@ from typing import Any
 
 from coord.protocol.requests import (
     Claim,
+    Column,
     Compact,
     Compare,
     CompareResult,
     CompareTarget,
     DeleteRange,
+    ForEach,
     GiveBack,
     LeaseGrant,
     LeaseKeepAlive,
@@ -100,6 +102,30 @@ class Draws:
             return GiveBack(kv.key, kv.create_revision)
         return GiveBack(self.key(), self._random.randrange(self._twin.revision + 1))
 
+    def for_each(self) -> ForEach:
+        """Sequenced rows, or fenced ones, whose keys mostly exist and whose fences mostly hold."""
+        random, keys = self._random, self._twin.keys
+        prefixes = random.sample([*PREFIXES, b"q/", b"ab"], random.randint(1, 3))
+        first = prefixes[0]
+        known = {key.removeprefix(first) for key in keys if key.startswith(first) and key != first}
+        items = random.sample([*sorted(known), b"1", b"2", b"5"], random.randint(1, 3))
+        values = tuple(b"%d" % random.randrange(4) for _ in items)
+        is_fenced = self._often(True, False)
+        columns = tuple(
+            Column(prefix, delete=True)
+            if is_fenced and random.randrange(2)
+            else Column(
+                prefix, self._often(values, ()) if at else values, self._often(0, self.lease())
+            )
+            for at, prefix in enumerate(prefixes)
+        )
+        if not is_fenced:
+            return ForEach(columns)
+        found = [keys.get(first + item) for item in items]
+        fences = tuple(self._often(kv.create_revision if kv else 0, 2, 12) for kv in found)
+        target = self._often(CompareTarget.CREATE, CompareTarget.MOD)
+        return ForEach(columns, tuple(items), fences, target)
+
     def compare(self) -> Compare:
         """A compare, whose value nearly always has the right type."""
         target = self._one(list(CompareTarget))
@@ -124,7 +150,7 @@ class Draws:
         kinds = [self.put, self.put, self.delete, self.range, self.claim, self.give_back]
         if depth < 3 and self._random.randrange(4) == 0:
             return self.txn(depth + 1)
-        return self._one(kinds)()
+        return self._one([*kinds, self.for_each])()
 
     def grant(self) -> LeaseGrant:
         """A lease with a short time to live."""
