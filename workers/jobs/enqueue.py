@@ -6,18 +6,30 @@ which of the two is the case, so that the next attempt can take it into account.
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from typing import cast
 
 import msgspec
 from attrs import define, evolve, field
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, NotDone, Refused, error_from
+from coord.protocol.expansion import sequenced_keys
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
+from coord.protocol.requests import (
+    Column,
+    Compare,
+    ForEach,
+    Put,
+    PutReply,
+    Range,
+    TxnOp,
+    TxnOpReply,
+    TxnReply,
+)
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.cancellation import WAITING, cancelled
@@ -26,7 +38,7 @@ from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_d
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
 from coord.workers.jobs.features import Feature
-from coord.workers.jobs.job import JobId, rank
+from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
 from coord.workers.jobs.lookup import JobStatus, find, find_surely, range_replies
 from coord.workers.jobs.names import check_name
@@ -44,7 +56,8 @@ _POLICIES = tuple(WhenTaken)
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
 BUILT_AT_ONCE = 32  # jobs built before other tasks of the event loop get a turn
 _TRIES_WITH_RECEIPTS = 3  # the usual obstacle is the receipt of somebody faster, and that stays
-_OP_BYTES = 120  # size of an index entry
+_OP_BYTES = 80  # of a put, beside its key and the job
+_STR = {str}
 
 
 async def enqueue(site: Site, new: NewJob) -> JobId:
@@ -81,7 +94,7 @@ async def try_enqueue(site: Site, new: NewJob) -> tuple[NewJob, JobId | None]:
 
 
 async def _require_features(site: Site, news: Iterable[NewJob]) -> None:
-    if any(order_limit(new.job) for new in news):
+    if any(order_limit(new.job) for new in news if new.job.limits):
         await site.features.require(Feature.ORDER, "a job with an order key")
 
 
@@ -319,11 +332,16 @@ async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> 
 # If a taken key or a new limit concerns any of its jobs, the whole transaction fails. Those jobs
 # are then handled separately, and the others are sent again.
 class _Placed(msgspec.Struct, frozen=True):
-    """A job, the index of its id in the result, and the move that enqueues it."""
+    """A job, the index of its id in the result, and how it is enqueued.
+
+    Neighbours that differ only in their arguments share a move; `value` goes into its first put.
+    """
 
     at: int
     new: NewJob
     move: Move
+    value: bytes
+    keys_bytes: int
 
 
 @define
@@ -341,13 +359,17 @@ class _Chunk:
         Two jobs with the same unique key are sent separately, so that the second finds the first.
         A job that replaces another is enqueued before the rest, so with an order key it goes first.
         """
-        ops_more, bytes_more = len(placed.move.ops), _size_bytes(placed.move)
+        ops_more, bytes_more = len(placed.move.ops), len(placed.value) + placed.keys_bytes
         unique = placed.new.job.unique
         if self.placed and (
             self.ops + ops_more > TXN_OPS_MAX
             or self.size_bytes + bytes_more > CHUNK_BYTES
             or unique in self.uniques
-            or (placed.new.when_taken is WhenTaken.REPLACE and order_limit(placed.new.job))
+            or (
+                unique
+                and placed.new.when_taken is WhenTaken.REPLACE
+                and order_limit(placed.new.job)
+            )
         ):
             return False
         self.placed.append(placed)
@@ -356,6 +378,62 @@ class _Chunk:
         if unique:
             self.uniques.add(unique)
         return True
+
+    def as_move(self) -> Move:
+        """Return the transaction, in the short form if all jobs share a move."""
+        first, last = self.placed[0], self.placed[-1]
+        if first is not last and first.move is last.move:
+            values = tuple([placed.value for placed in self.placed])
+            return Move(first.move.compare, tuple(_repeated(first.move, values)))
+        compare: dict[Compare, None] = {}
+        steps: list[TxnOp] = []
+        for placed in self.placed:
+            compare.update(dict.fromkeys(placed.move.compare))
+            put, *entries = placed.move.ops
+            steps += (msgspec.structs.replace(put, value=placed.value), *entries)
+        return Move(tuple(compare), tuple(steps))
+
+    def ids(self, move: Move, reply: TxnReply) -> dict[int, JobId]:
+        """Return the ids of the jobs by their index, from the reply to `as_move`."""
+        keys: list[bytes] = []
+        for op, answer in zip(move.ops, reply.replies, strict=True):
+            if isinstance(op, ForEach):
+                keys += sequenced_keys(op, answer)
+            elif isinstance(op, Put) and op.sequence and isinstance(answer, PutReply):
+                keys.append(answer.key)
+        return {
+            placed.at: JobId(placed.new.queue, key.rpartition(b"/")[2].decode())
+            for placed, key in zip(self.placed, keys, strict=True)
+        }
+
+
+def _repeated(move: Move, values: tuple[bytes, ...]) -> Iterator[ForEach]:
+    """Yield the operations that repeat the puts of a move for each encoded job."""
+    put, *entries = cast("tuple[Put, ...]", move.ops)
+    rows = TXN_OPS_MAX // 2 // len(move.ops)  # nested lists share the limit with their parents
+    for at in range(0, len(values), rows):
+        some = values[at : at + rows]
+        indexes = (Column(each.key, (each.value,) * len(some), each.lease) for each in entries)
+        yield ForEach((Column(put.key, some), *indexes))
+
+
+def _place(site: Site, at: int, new: NewJob) -> _Placed:
+    move = enqueuing(site, new)
+    puts = cast("tuple[Put, ...]", move.ops)
+    return _Placed(at, new, move, puts[0].value, sum([len(put.key) + _OP_BYTES for put in puts]))
+
+
+def _place_like(model: _Placed, at: int, new: NewJob) -> _Placed | None:
+    """Use the checks and the move of another job, if only the arguments differ."""
+    if new.job.unique or new.note or new.receipts:
+        return None
+    # The model's options are stored, as an equal number may be of a type that was not checked.
+    job = msgspec.structs.replace(model.new.job, args=new.job.args)
+    if msgspec.structs.replace(model.new, job=job) != new or not _STR.issuperset(
+        map(type, job.args)
+    ):
+        return None
+    return _Placed(at, new, model.move, encode_job(job), model.keys_bytes)
 
 
 async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
@@ -394,18 +472,14 @@ class _Batch:
         The next transaction is built while the cluster handles this one.
         """
         chunk = self._built.popleft() if self._built else await self._fill()
-        compare: dict[Compare, None] = {}
-        steps: list[TxnOp] = []
-        for placed in chunk.placed:
-            compare.update(dict.fromkeys(placed.move.compare))
-            steps += placed.move.ops
+        move = chunk.as_move()
         queues = sorted({placed.new.queue for placed in chunk.placed})
         uniques = sorted(chunk.uniques)
         obstacles = self._obstacles(queues, uniques)
         news = [placed.new for placed in chunk.placed]
         try:
             reply = await self._while_building(
-                self._site.quotas.txn(news, compare, steps, obstacles)
+                self._site.quotas.txn(news, move.compare, move.ops, obstacles)
             )
         except NotDone as error:
             await self._await_room(chunk, error)
@@ -427,10 +501,7 @@ class _Batch:
                     if (kv := only(answer))
                 },
             )
-        first = 0
-        for placed in chunk.placed:
-            self.ids[placed.at] = made_id(placed.new, reply.replies[first])
-            first += len(placed.move.ops)
+        self.ids |= chunk.ids(move, reply)
         return True
 
     async def _while_building(self, txn: Awaitable[TxnReply]) -> TxnReply:
@@ -466,12 +537,14 @@ class _Batch:
 
     async def _fill(self) -> _Chunk:
         """Move the first pending jobs into a transaction; none if one of them is invalid."""
-        chunk = _Chunk()
+        chunk, model = _Chunk(), None
         for number, (at, new) in enumerate(self.pending):
             if number % BUILT_AT_ONCE == 0:
                 await asyncio.sleep(0)
             known = limited(new) if new.queue in self._limited else new
-            if not chunk.takes(_Placed(at, known, enqueuing(self._site, known))):
+            if model is None or (placed := _place_like(model, at, known)) is None:
+                placed = model = _place(self._site, at, known)
+            if not chunk.takes(placed):
                 break
         for _ in chunk.placed:
             self.pending.popleft()
@@ -509,12 +582,6 @@ class _Batch:
 
     async def _enqueue_alone(self, placed: _Placed) -> None:
         self.ids[placed.at] = await enqueue(self._site, placed.new)
-
-
-def _size_bytes(move: Move) -> int:
-    put = move.ops[0]
-    assert isinstance(put, Put)
-    return len(put.key) + len(put.value) + _OP_BYTES * len(move.ops)
 
 
 async def replay(site: Site, job_id: JobId, by: str = "") -> None:

@@ -24,10 +24,11 @@ from coord.client import ops
 from coord.client.tasks import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, TxnOp
+from coord.protocol.requests import Compare, ForEach, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
+from coord.workers.jobs.bulk_transitions import ROWS_MAX, admit_many, can_admit_many
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import Job, JobId, decode_job
@@ -43,10 +44,17 @@ from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS, Revoker
 from coord.workers.limits.rule import queue_of
 from coord.workers.limits.tickets import Ticket, job_of
 from coord.workers.steward.bulk_reads import read_neighbours
-from coord.workers.steward.chore import Tenure, make_likely_moves, make_moves, make_moves_after
+from coord.workers.steward.chore import (
+    Tenure,
+    make_bulk_moves,
+    make_likely_moves,
+    make_moves,
+    make_moves_after,
+)
 
 LIMITS_AT_ONCE = 1024  # refilled limits per round
 ROUND_JOBS = 500
+BULK_JOBS_MIN = 16  # of one lane in a round, for a transaction of their own
 WINDOW_MIN = 256  # keys per read before the first round
 WINDOW_MAX = 2048  # keys per read between rounds
 STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission fail
@@ -248,6 +256,8 @@ class _Round:
     ) -> None:
         self._term = term
         self._access, self._metering, self._backlog = access, metering, mirror.backlog
+        self._alike: dict[tuple[str, tuple[str, ...]], dict[Ticket, KeyValue]] = {}
+        """The jobs to admit in bulk, by queue and limits."""
         self._metered: dict[Ticket, tuple[str, ...]] = {}
         self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
         self._fence = fence
@@ -280,10 +290,12 @@ class _Round:
         self._schedule_refills()
         # Tokens are stored first, so that no crash lets the next steward spend them again.
         # Their steps are not merged: after a failure, they would be sent later than counted.
-        buckets = self._buckets(refilled)
+        buckets, bulks = self._buckets(refilled), self._bulk_admissions()
         make = make_moves_after if buckets else make_likely_moves
         done = await make(self._term, [*buckets, *repairs], list(moves.values()))
-        refused = [ticket for ticket, is_done in zip(moves, done, strict=True) if not is_done]
+        done += await make_bulk_moves(self._term, bulks)
+        sent = itertools.chain(moves, *self._alike.values())
+        refused = [ticket for ticket, is_done in zip(sent, done, strict=True) if not is_done]
         released = []
         for ticket in refused:
             job_id, _, job = jobs[ticket]
@@ -305,10 +317,14 @@ class _Round:
         jobs: Mapping[Ticket, tuple[JobId, KeyValue, Job]],
         repairs: list[Move],
     ) -> dict[Ticket, Move]:
-        """Return the steps of the chosen jobs that may start; the others wait again."""
+        """Return the steps of the chosen jobs that may start, or note them in `_alike`.
+
+        The others wait again.
+        """
         places, unchanged = self._term.places, cache(self._unchanged)
         is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
         has_rate = cache(lambda limits: any(map(self._usage.has_rate, limits)))
+        sizes = Counter([(job_id.queue, job.limits) for job_id, _, job in jobs.values()])
         moves: dict[Ticket, Move] = {}
         for ticket, (job_id, kv, job) in jobs.items():
             queue = job_id.queue
@@ -321,6 +337,10 @@ class _Round:
                 self._backlog.put_back(ticket, chosen[ticket])
                 repairs.append(_under_queue_limit(places, job_id, kv, job))
             elif self._occupy(ticket, chosen[ticket], job.limits):
+                is_bulk = sizes[queue, job.limits] >= BULK_JOBS_MIN and can_admit_many(job, kv)
+                if is_bulk and access.is_open and not has_rate(job.limits):
+                    self._alike.setdefault((queue, job.limits), {})[ticket] = kv
+                    continue
                 guards = unchanged(job.limits, queue)
                 admit = partial(admit_if, places, job_id, kv, job, guards, gated=not access.is_open)
                 if self._metering.is_on and has_rate(job.limits):
@@ -330,6 +350,15 @@ class _Round:
                 if ticket not in moves:
                     moves[ticket] = admit()
         return moves
+
+    def _bulk_admissions(self) -> list[tuple[tuple[Compare, ...], ForEach]]:
+        bulks = []
+        for (queue, limits), parked in self._alike.items():
+            guards, kvs = self._unchanged(limits, queue), list(parked.values())
+            for at in range(0, len(kvs), ROWS_MAX):
+                op = admit_many(self._term.places, queue, limits, kvs[at : at + ROWS_MAX])
+                bulks.append((guards, op))
+        return bulks
 
     def delegated(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
         """Return the conditions on which workers may admit jobs under these limits."""

@@ -5,16 +5,17 @@ so that a steward that was replaced without noticing changes nothing.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from typing import Protocol
 
 from attrs import field, frozen
 
 from coord.client.tasks import first_of
 from coord.old_names.renamed import add_old_names
+from coord.protocol.expansion import rows_done
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
+from coord.protocol.requests import Compare, ForEach, Put, Txn, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
@@ -113,6 +114,10 @@ async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> lis
             return await _send(term, part, more)
 
     sending = [send(part, beside if number == 0 else ()) for number, part in enumerate(parts)]
+    return await _joined(sending)
+
+
+async def _joined(sending: Sequence[Awaitable[list[bool]]]) -> list[bool]:
     # All are awaited, so that none is still being sent when the caller hears of an error.
     answers = await asyncio.gather(*sending, return_exceptions=True)
     taken: list[bool] = []
@@ -151,6 +156,22 @@ async def make_likely_moves(
         for group, is_done in zip(groups, merged, strict=True)
         for _ in group
     ]
+
+
+async def make_bulk_moves(
+    term: Tenure, bulks: Sequence[tuple[tuple[Compare, ...], ForEach]]
+) -> list[bool]:
+    """Do what `make_moves` does for the rows of operations, each with conditions for all rows."""
+
+    async def send_rows(compare: tuple[Compare, ...], op: ForEach) -> list[bool]:
+        reply = await term.client.txn([term.guard()], [Txn(compare, (op,))])
+        if not reply.succeeded:
+            raise NotLeader
+        (inner,) = reply.replies
+        assert isinstance(inner, TxnReply)
+        return rows_done(op, inner.replies[0]) if inner.succeeded else [False] * op.rows
+
+    return await _joined([send_rows(compare, op) for compare, op in bulks])
 
 
 def _groups(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:

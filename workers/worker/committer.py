@@ -7,8 +7,11 @@ is sent again until the session ends.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
-from functools import partial
+from functools import cache, partial
+from itertools import compress
+from operator import not_
 from typing import Any, Protocol
 
 import msgspec
@@ -18,12 +21,14 @@ from attrs import define, evolve
 from coord.client.tasks import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
-from coord.protocol.requests import Reply, Txn, TxnOp
+from coord.protocol.expansion import expansion_bytes, rows_done
+from coord.protocol.requests import ForEach, Reply, Txn, TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.bulk_transitions import ROWS_MIN, end_many
 from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
@@ -50,6 +55,7 @@ from coord.workers.worker.held_job import (
 )
 from coord.workers.worker.settlement import (
     TWICE_BYTES_MAX,
+    bulk_record,
     is_woken,
     result_pages_prefix,
     settlement_result,
@@ -102,6 +108,8 @@ class _Entry:
     """Whether to send it by itself, because a transaction with it and others was refused."""
     drafts: int | None = None
     """How many pages of its result are known to be written; None if none was sent."""
+    is_fenced_out: bool = False
+    """Whether it has failed as a row of a bulk step. Only a step of its own finds out why."""
 
 
 @define(eq=False)
@@ -247,42 +255,81 @@ class Committer:
 
     async def _commit(self, batch: _Batch) -> None:
         now_unix_ms = self._timer.now_unix_ms()
+        bulks = await self._bulk_steps(batch.entries)
+        rows = {entry: record for _, some in bulks for entry, record in some.items()}
+        singles = [entry for entry in batch.entries if entry not in rows]
         steps: list[TxnOp] = []
-        size = 0
+        size = sum(map(len, rows.values())) + expansion_bytes(op for op, _ in bulks)
         uniques: set[str] = set()
-        for at, entry in enumerate(batch.entries):
+        for at, entry in enumerate(singles):
             if isinstance(entry.verdict, End) and entry.verdict.pages:
                 await self._draft(entry, entry.verdict.pages)
             contested = _contest(entry, uniques)
             step = await self._step(entry, now_unix_ms)
             size += size_bytes(step)
             # Only the next transaction can see which keys a later stage has got by this one.
-            if steps and (size > BATCH_BYTES_MAX or (contested and entry.held.job.feeds)):
-                self._entries[:0] = batch.entries[at:]
-                del batch.entries[at:]
+            if (steps or rows) and (size > BATCH_BYTES_MAX or (contested and entry.held.job.feeds)):
+                self._entries[:0] = singles[at:]
+                del singles[at:]
+                batch.entries = [*singles, *rows]
                 break
             if size > TWICE_BYTES_MAX:
                 ahead, step = split_oversized(self._places, entry.held, step)
                 if ahead:
                     await self._client.txn(step.compare, ahead)
             steps.append(step)
-        passing = await self._passing(batch.entries, steps, size)
+        passing = await self._passing(batch, singles, steps, size)
         if passing.steps:
             self._claim_behind(batch, passing.queues)
         # The order matters: the replies are read below in this order. Those to the later operations
         # are not needed.
+        steps += [op for op, _ in bulks]
         steps += [source.claiming(limit) for source, limit in batch.claims]
         steps += self._owner.release_ops([entry.held for entry in batch.entries])
-        steps += announce_left(self._places, _left(batch.entries))
+        steps += announce_left(self._places, _left(singles))
         reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
         has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
-        if results := list(filter(None, map(self._on_reply, batch.entries, replies))):
+        results = list(filter(None, map(self._on_reply, singles, replies)))
+        for op, some in bulks:
+            results += self._on_rows(some, rows_done(op, next(replies)))
+        if results:
             self._owner.on_settled(results)
-        hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
+        hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in singles)
         for source, limit in batch.claims:
             self._owner.on_fetched(source, source.claimed(next(replies), limit, hides=hides))
+
+    async def _bulk_steps(self, entries: list[_Entry]) -> list[tuple[ForEach, dict[_Entry, bytes]]]:
+        """Return steps that each end many jobs, with the verdicts and records of their rows."""
+        if len(entries) < ROWS_MIN:
+            return []
+        may_hand_over = self._handover is not None and self._handover.is_permitted
+        wants_success = cache(self._wants_success)
+        alike: defaultdict[tuple[str, tuple[str, ...], int], dict[_Entry, bytes]] = defaultdict(
+            dict
+        )
+        for entry in entries:
+            held, job = entry.held, entry.held.job
+            if entry.is_fenced_out or (may_hand_over and job.limits) or wants_success(job.name):
+                continue
+            if (record := bulk_record(held, entry.verdict)) is not None:
+                alike[held.id.queue, job.limits, job.result_ttl_ms][entry] = record
+        bulks = []
+        for (queue, limits, kept_ms), rows in alike.items():
+            if len(rows) >= ROWS_MIN:
+                lease = await self._leases.lease_for(kept_ms, len(rows)) if kept_ms else 0
+                kvs, records = [entry.held.kv for entry in rows], list(rows.values())
+                op = end_many(self._places, queue, limits, self._worker, kvs, records, lease)
+                bulks.append((op, rows))
+        return bulks
+
+    def _on_rows(self, entries: Collection[_Entry], done: list[bool]) -> list[Settlement]:
+        """Return the results of the rows that were carried out, and send the others again."""
+        failed = compress(entries, map(not_, done))
+        self._entries += [evolve(entry, is_fenced_out=True) for entry in failed]
+        how = Settled.DONE
+        return [(entry.held, entry.verdict, how) for entry in compress(entries, done)]
 
     def _on_reply(self, entry: _Entry, answer: Reply) -> Settlement | None:
         """Return the result of a verdict, or send another if a signal has made it fail."""
@@ -349,7 +396,9 @@ class Committer:
         finally:
             self._behind -= 1
 
-    async def _passing(self, entries: list[_Entry], steps: list[TxnOp], size: int) -> Passing:
+    async def _passing(
+        self, batch: _Batch, entries: list[_Entry], steps: list[TxnOp], size: int
+    ) -> Passing:
         """Return the steps that pass on the slots of limits which these verdicts free."""
         if self._handover is None or not self._handover.is_permitted or size > BATCH_BYTES_MAX:
             return Passing()
@@ -358,7 +407,7 @@ class Committer:
             for entry, step in zip(entries, steps, strict=True)
             if isinstance(step, Txn) and not (entry.alone or isinstance(entry.verdict, PutBack))
         ]
-        return await self._handover.passing(freed, {entry.held.id for entry in entries})
+        return await self._handover.passing(freed, {entry.held.id for entry in batch.entries})
 
     async def _step(self, entry: _Entry, now_unix_ms: int) -> Txn:
         held, lease = entry.held, 0

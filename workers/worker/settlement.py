@@ -9,8 +9,9 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.workers.flows.messages import Sleep
+from coord.workers.jobs.bulk_transitions import ROW_VALUE_BYTES_MAX, can_end_many
 from coord.workers.jobs.durable import FlowKeys, signal_name
-from coord.workers.jobs.job import Job, decode_ending, decode_job
+from coord.workers.jobs.job import Job, decode_ending, decode_job, encode_record
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
@@ -43,6 +44,7 @@ SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys an
 TWICE_BYTES_MAX = 512 * 1024  # of an ending whose copy for its group is in the same transaction
 SIGNAL_NAMES_MAX = 100  # in an ending
 _KEYS_BYTES = 2_000
+_DONE = State.DONE  # the members of an enum are slow to look up
 
 
 # Pure functions: a verdict as a transaction, fenced by the claim, and the meaning of its reply.
@@ -95,6 +97,18 @@ def storable(
     lighter = HeldJob(held.id, held.kv, bare, held.attempt)
     verdict = dead_letter(lighter, cause, worker, now_unix_ms)
     return _fitting(places, worker, lighter, verdict, lease, now_unix_ms)
+
+
+def bulk_record(held: HeldJob, verdict: Verdict) -> bytes | None:
+    """Return the record to store if `end_many` can carry out a verdict, else None."""
+    if type(verdict) is not End or verdict.ending.state is not _DONE:
+        return None
+    if verdict.spawned or verdict.pages or not can_end_many(held.job):
+        return None
+    if len(verdict.ending.result) + len(held.kv.value) > 2 * ROW_VALUE_BYTES_MAX:
+        return None  # not worth encoding
+    record = encode_record(verdict.ending, held.job) if held.job.result_ttl_ms else b""
+    return record if len(record) <= ROW_VALUE_BYTES_MAX else None
 
 
 def settlement_result(reply: Reply, held: HeldJob) -> Settled:

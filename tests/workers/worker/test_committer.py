@@ -283,3 +283,21 @@ async def test_claims_under_way_together_may_both_be_too_large(store: JobStore) 
         committer.open(group)
         await settle()
     assert fetched == ["a"]
+
+
+@in_loop
+async def test_rows_that_fail_in_bulk_learn_why_and_hold_no_others_back(store: JobStore) -> None:
+    lost, ended, *others = jobs = [await claimed(store, Job("f")) for _ in range(6)]
+    await store.client.give_back(lost.kv.key, lost.token)
+    await carried_out(store, ended, done(ended))
+    owner = Owner()
+    async with store.client.session() as session, asyncio.TaskGroup() as group:
+        committer = Committer(store.client, session, PLACES, "w", WallTimer(), owner)
+        committer.open(group)
+        for held in jobs:
+            committer.settle(held, done(held))
+        await committer.wait_idle()
+    assert owner.settlements == [*[Settled.DONE] * 4, Settled.STALE, Settled.DONE]
+    assert (await store.client.get(AT.ready, prefix=True)).count == 1
+    for held in others:
+        assert (await ending_of(store, held.id)).token == held.token

@@ -1,0 +1,96 @@
+"""Jobs that move in bulk leave the same keys as jobs that move one by one."""
+
+import random
+from functools import partial
+from typing import Any
+
+import msgspec
+import pytest
+
+from coord.client.client import Client
+from coord.client.settings import Settings
+from coord.errors import ErrorCode
+from coord.protocol.expansion import expand, expansion_bytes
+from coord.protocol.frames import WriteFrame
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Invalid
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from coord.testing.local import LocalCluster, in_loop
+from coord.workers.jobs import enqueue
+from coord.workers.jobs.bulk_transitions import admit_many, can_admit_many, can_end_many, end_many
+from coord.workers.jobs.job import FLOW, Job, JobId, JobOutcome, encode_job, encode_record
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.names import ORDER_LIMITS
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import admit_if, end_held
+
+PLACES, ID, LATE = KeyLayout(), JobId("mail", "5" + "0" * 20), 9_000_000_000_000
+AT = PLACES.queue("mail")
+OPTIONS: list[dict[str, Any]] = [
+    {},
+    {"result_ttl_ms": 0},
+    {"limits": ("a", "b")},
+    {"limits": (f"{ORDER_LIMITS}a",)},
+    {"limits": ("a",), "metered": True},
+    {"headers": {"trace": "1"}},
+    {"group": "g"},
+    {"due_unix_ms": LATE},
+    {"expires_unix_ms": LATE},
+]
+
+
+@pytest.mark.parametrize("options", [*OPTIONS, {"unique": "u"}, {"args": {FLOW: {}}}], ids=str)
+def test_a_job_moves_in_bulk_just_if_its_row_is_its_step(options: dict[str, Any]) -> None:
+    job, ending = Job("f", **options), JobOutcome(State.DONE, "f", token=7)
+    parked, held = (
+        KeyValue(place + ID.item.encode(), encode_job(job), 7, 8, 2)
+        for place in (AT.parked, AT.held_by("w"))
+    )
+    (row,) = expand(admit_many(PLACES, "mail", job.limits, [parked])).success
+    assert (row == admit_if(PLACES, ID, parked, job, ()).nested()) is can_admit_many(job, parked)
+    lease, records = job.result_ttl_ms and 3, [encode_record(ending, job)]
+    (row,) = expand(end_many(PLACES, "mail", job.limits, "w", [held], records, lease)).success
+    assert (row == end_held(PLACES, ID, job, "w", ending, lease).nested()) is can_end_many(job)
+
+
+@pytest.mark.parametrize("options", OPTIONS, ids=str)
+@in_loop
+async def test_enqueuing_in_bulk_gives_the_same_ids_and_keys(
+    options: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def enqueued() -> tuple[object, object]:
+        store = JobStore(LocalCluster().client())
+        jobs = (Job("f" if n < 1030 else "g", {"n": n}, **options) for n in range(1040))
+        ids = await store.enqueue_many(NewJob("mail", job) for job in jobs)
+        return ids, (await store.client.get("coord/", prefix=True)).kvs
+
+    in_bulk = await enqueued()
+    monkeypatch.setattr(enqueue, "_place_like", lambda *_: None)
+    assert await enqueued() == in_bulk
+
+
+class OldNode(InstantNode):
+    """Refuses ForEach, as members of 0.3.0 do."""
+
+    refusals = 0
+
+    def apply(self, frame: WriteFrame) -> Any:
+        if expansion_bytes(frame.ops):
+            self.refusals += 1
+            frame = msgspec.structs.replace(frame, ops=(Invalid(ErrorCode.MALFORMED),))
+        return super().apply(frame)
+
+
+@in_loop
+async def test_an_old_member_is_sent_expansions_after_its_first_refusal() -> None:
+    node, address = OldNode(lambda: 1), "tcp://127.0.0.1:1"
+    dialer = partial(InstantDialer, {address: node})
+    settings = Settings(endpoints=(address,), make_dialer=dialer, draw=random.randint)
+    async with Client(settings) as client:
+        store, news = JobStore(client), [NewJob("mail", Job("f"))] * 5
+        ids = await store.enqueue_many(news) + await store.enqueue_many(news)
+        kvs = (await client.get(AT.ready, prefix=True)).kvs
+    assert [kv.key for kv in kvs] == [AT.ready + each.item.encode() for each in ids]
+    assert node.refusals == 1
