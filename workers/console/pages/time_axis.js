@@ -24,10 +24,10 @@ export function timeAxis(rows) {
   const group = (row) =>
     h(
       "div",
-      { class: "lanes", "data-key": row.key, id: row.id },
+      { class: "lanes", "data-key": row.key },
       h(
         "a",
-        { class: "lane", href: row.path, "aria-current": row.details && "true" },
+        { class: "lane", id: row.id, href: row.path, "aria-current": row.details && "true" },
         h(
           "span",
           { class: "label dot", "data-state": row.state, title: row.label },
