@@ -141,11 +141,14 @@ def jobs(running: Any, count: int, single: int, rate: float) -> None:
 
 @main.command()
 @click.option("--values", "count", default=10_000_000, show_default=True)
+@click.option("--rate", default=10_000.0, show_default=True, help="At most so many per second.")
 @click.pass_obj
-def values(running: Any, count: int) -> None:
+def values(running: Any, count: int, rate: float) -> None:
     """Put values of 256 random bytes under ascending keys without a lease, and kill the member."""
     with running as (member, client):
+        began_s = time.monotonic()
         for first in range(0, count, _BATCH_VALUES):
+            pause(max(began_s + first / rate - time.monotonic(), 0))
             numbers = range(first, min(first + _BATCH_VALUES, count))
             client.txn(success=[ops.put(b"values/%09d" % n, os.urandom(256)) for n in numbers])
             if numbers.stop % 1_000_000 == 0:

@@ -35,7 +35,7 @@ class Cluster:
         if self.fleet.machines[name].is_up:
             self.fleet.stop(name)
         self.fleet.run_code(name, self.old if options is None else None)
-        self.fleet.start(name, *options or ())
+        self.fleet.start(name, *(() if options is None else (*options, "--feature-level", "4")))
         self.fleet.await_voters(*NAMES, timeout_s=PATIENCE_S)
 
     def leave_behind(self, name: str) -> None:

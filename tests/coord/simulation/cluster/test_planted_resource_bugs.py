@@ -56,6 +56,13 @@ PLANTED = {
     "a snapshot is removed while it is sent": (
         "transfer", "caught up", "wal.snapshot_files.SnapshotFiles._is_pinned", lambda *_: False,
     ),
+    "part files are not synced": (
+        "disks", "has all its data|DamagedPart", "wal.part_files.NewPartFiles._sync",
+        lambda _: None,
+    ),
+    "a read of the past ignores the archive": (
+        "disks", "Range", "store.parts.archive.Archive.value_at", lambda *args: args[-1],
+    ),
     "founders ignore later members": (
         "founders", "second cluster", "node.membership.bootstrap.Bootstrap._may_have_grown",
         lambda _: False,
