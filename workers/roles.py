@@ -135,7 +135,7 @@ def _naming(at: KeyLayout, name: str, *, isolated: bool) -> Iterator[Permission]
     start = _id_start(name)
     job, own = start + b"*", start if isolated else b""
     # Each index, its entries, and the names that schedules, pipelines and durable functions use.
-    indexes = (
+    indexes: tuple[tuple[bytes, bytes, list[str]], ...] = (
         (at.uniques, b"*/" + job, [unique_of("")]),
         (at.debounce_limits, b"*/*/" + job, []),
         (at.order_limits, b"*/*/" + job, [FAN_OUT_KEYS]),

@@ -90,7 +90,7 @@ def member(cluster, monkeypatch):
 
 
 @examples("job (answer|find|history|redo|resolve|signal|state|stream)")
-def test_on_a_durable_function(line, kit, shop, shell):
+def test_examples_run_on_a_durable_function(line, kit, shop, shell):
     carrier = ["DHL"]
 
     @shop.app.job(unique=Unique(key="{order}"))
@@ -109,14 +109,14 @@ def test_on_a_durable_function(line, kit, shop, shell):
 
 
 @examples("job (retry|delete|logs)|queue (replay|dead|purge)|errors")
-def test_on_a_dead_job(line, kit, shop, shell):
+def test_examples_run_on_a_dead_job(line, kit, shop, shell):
     dead = shop.broken.enqueue().id
     (kind,) = set(re.findall(r"mail:[0-9a-f]{16}\b", shell("errors -w json")))
     shell(line, job=kind if line.startswith("errors") else dead)
 
 
 @examples("job wait")
-def test_on_a_job_that_ends(line, kit, shell):
+def test_examples_run_on_a_job_that_ends(line, kit, shell):
     shell.work = lambda: kit.advance(minutes=2)
     shell.stdin = shell("job submit send to=ann")
     shell("schedule set report --cron @daily --job send to=ann")
@@ -124,14 +124,14 @@ def test_on_a_job_that_ends(line, kit, shell):
 
 
 @examples("job|queue|limit|quota|activity|pipeline explain")
-def test_on_a_waiting_job(line, kit, shell):
+def test_examples_run_on_a_waiting_job(line, kit, shell):
     submit = "job submit send to=ann --queue mail"
     shell("limit set queue.mail --rate 1 --per 3600", submit)
     shell(line, job=shell(f"{submit} --delay 60" if "wake" in line else submit))
 
 
 @examples("pipeline")
-def test_on_a_pipeline(line, kit, shop, shell, monkeypatch):
+def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
     shop.nightly = Pipeline("nightly", (Stage("load", listed(shop.publish.call())),))
     monkeypatch.setitem(sys.modules, "reports", shop)
     if "retry" in line or "remove" in line:
@@ -143,7 +143,7 @@ def test_on_a_pipeline(line, kit, shop, shell, monkeypatch):
 
 
 @examples("schedule")
-def test_on_a_schedule(line, kit, shop, shell):
+def test_examples_run_on_a_schedule(line, kit, shop, shell):
     kit.advance(days=331)  # past the days that the examples name
     for hour in range(4):
         shell(f"schedule set report --cron '0 {hour} * * *' --job send to=ann")
@@ -154,7 +154,7 @@ def test_on_a_schedule(line, kit, shop, shell):
 
 
 @examples("gate")
-def test_on_a_gate(line, kit, shell):
+def test_examples_run_on_a_gate(line, kit, shell):
     shell("gate set release --queue deploy --signal tested")
     if "wait" in line:
         shell("gate signal release tested")
@@ -162,7 +162,7 @@ def test_on_a_gate(line, kit, shell):
 
 
 @examples("apply|diff|export")
-def test_on_a_source(line, kit, shell, monkeypatch):
+def test_examples_run_on_a_source(line, kit, shell, monkeypatch):
     Path("shop.yaml").write_text("source: shop\nlimits: {bank: {concurrency: 2}}")
     Path("shop").mkdir()
     Path("shop/jobs.py").write_text(
@@ -177,7 +177,7 @@ def test_on_a_source(line, kit, shell, monkeypatch):
 
 
 @examples("subscription")
-def test_on_a_subscription(line, shop, shell, request):
+def test_examples_run_on_a_subscription(line, shop, shell, request):
     @shop.app.on_event("job.dead")
     def page_on_call(event: LifecycleEvent) -> None: ...
 
@@ -186,7 +186,7 @@ def test_on_a_subscription(line, shop, shell, request):
 
 
 @examples("items|config|service|progress|celery")
-def test_on_recipes(line, kit, shell):
+def test_examples_run_on_recipes(line, kit, shell):
     shell("config set search rate 1", "items put mail a")
     if "gate" in line:
         shell("items gate mail --signal")
@@ -194,12 +194,12 @@ def test_on_recipes(line, kit, shell):
 
 
 @examples("cert")
-def test_on_certificates(line, shell):
+def test_examples_run_on_certificates(line, shell):
     shell(*dict.fromkeys(("cert init", "cert issue n1 --host localhost", line)))
 
 
 @examples("role|user")
-def test_on_roles_and_users(line, member, shell):
+def test_examples_run_on_roles_and_users(line, member, shell):
     for kind in ("user", "role"):
         for name in {each.split()[0] for each in shell(f"{kind} list").splitlines()}:
             if (kind, name) != ("role", "root"):
@@ -213,7 +213,7 @@ def test_on_roles_and_users(line, member, shell):
 
 
 @examples("auth")
-def test_on_log_ins(line, member, shell, tmp_path, monkeypatch):
+def test_examples_run_on_log_ins(line, member, shell, tmp_path, monkeypatch):
     with started_cluster(tmp_path, nodes=1) as own:
         monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
         shell("user add root --role root")
@@ -223,7 +223,7 @@ def test_on_log_ins(line, member, shell, tmp_path, monkeypatch):
 
 
 @examples("compact")
-def test_on_a_long_history(line, shell, tmp_path, monkeypatch):
+def test_examples_run_on_a_long_history(line, shell, tmp_path, monkeypatch):
     with started_cluster(tmp_path, nodes=1) as own, coord.connect(own.endpoints) as client:
         monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
         for _ in range(1200):
@@ -232,21 +232,21 @@ def test_on_a_long_history(line, shell, tmp_path, monkeypatch):
 
 
 @examples("get|put|del|lock|elect|lease|txn|snapshot|status|doctor|top|version|--help|member list")
-def test_on_keys(line, member, shell):
+def test_examples_run_on_keys(line, member, shell):
     shell(*["put greeting hello"] * 4, "snapshot save backup.snap")
     text = (ROOT / "docs/commands/txn.md").read_text()
-    shell.stdin = textwrap.dedent(re.search(r"<<'END'\n(.*?) +END", text, re.DOTALL)[1])
+    shell.stdin = textwrap.dedent(re.findall(r"<<'END'\n(.*?) +END", text, re.DOTALL)[0])
     shell(line, job=shell("lease grant 30").split()[1])
 
 
 @examples("backup")
-def test_on_a_continuous_backup(line, member, shell):
+def test_examples_run_on_a_continuous_backup(line, member, shell):
     shell("put config/colour blue", "backup follow backups --once")
     shell(line)
 
 
 @examples("member|transfer-leader")
-def test_on_members(line, shell, tmp_path, monkeypatch):
+def test_examples_run_on_members(line, shell, tmp_path, monkeypatch):
     with started_fleet(tmp_path, "n1", "n2", "n3") as fleet:
         if "promote" in line:
             fleet.join("n4", "n1", "--learner")
@@ -259,7 +259,7 @@ def test_on_members(line, shell, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("lines", [claim("embedded status") + claim("embedded")])
-def test_on_the_embedded_store(lines, shell, tmp_path, monkeypatch):
+def test_examples_run_on_the_embedded_store(lines, shell, tmp_path, monkeypatch):
     monkeypatch.delenv("COORD_ENDPOINTS")
     monkeypatch.setenv("COORD_HOME", str(tmp_path))
     shell("put greeting hello", *lines)
@@ -278,7 +278,7 @@ def test_the_demo_in_the_order_of_its_page(lines, shell):
 @pytest.mark.parametrize(
     "lines", [claim("worker (list|show)") + claim("worker drain"), claim("worker")]
 )
-def test_on_a_worker(lines, member, shell):
+def test_examples_run_on_a_worker(lines, member, shell):
     Path("idle.py").write_text(
         "from coord.workers import App\napp = App()\napp.job(name='rest')(lambda: 0)"
     )

@@ -114,7 +114,8 @@ def test_an_isolated_role_cannot_have_workers_use_shared_names_for_it(endpoints)
         def digest(flow: Flow) -> None: ...
 
         first, second = (app.signal_or_start(digest.call(), "note") for _ in range(2))
-        assert first.id == second.id == digest.find().id
+        assert (found := digest.find())
+        assert first.id == second.id == found.id
         with pytest.raises(Refused, match="log/start/"):  # a worker might start it later
             app.signal_or_start(digest.options(order="account.9").call(), "note")
         mark = Row("2" * 32, 1, NewJob("mail", Job("send", unique="b" * 32), 4, WhenTaken.REPLACE))

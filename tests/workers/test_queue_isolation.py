@@ -110,7 +110,8 @@ def test_a_job_does_not_get_a_key_or_a_group_by_naming_them():
         assert payout.find() is None
         assert not app.wait(client.get("coord/group/payouts/", prefix=True)).kvs
         assert (real := payout.enqueue()).wait().state is State.DEAD
-        assert payout.find().id == real.id
+        assert (found := payout.find())
+        assert found.id == real.id
         assert kit.counts()[State.DEAD] == 2
 
 
