@@ -116,14 +116,13 @@ function currentState(job) {
       job.cancel_reason == null ? null : h("p", { class: "bad" }, `It was asked to end: ${job.cancel_reason}`);
     return section(
       "Running",
-      h(
-        "p",
-        null,
-        `on worker ${job.worker} `,
-        job.started_unix_ms
-          ? ["since ", absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms), " "]
-          : null,
-        progressText(job.progress),
+      facts(
+        ["Worker", link("/workers", job.worker)],
+        [
+          "Running since",
+          job.started_unix_ms > 0 && [absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms)],
+        ],
+        ["Progress", progressText(job.progress)],
       ),
       cancelled,
     );
@@ -161,13 +160,15 @@ function timeline(job) {
         `attempt ${each.number} ended${each.started_unix_ms ? ` after ${took(each.ended_unix_ms - each.started_unix_ms)}` : ""}`,
       ]);
   }
-  steps.push([job.started_unix_ms, `attempt ${job.attempt} began on ${job.worker}`]);
+  steps.push([job.started_unix_ms, `attempt ${job.attempt} began on ${job.worker}`, "held"]);
   if (job.job?.due_unix_ms < NEVER_UNIX_MS && job.state === "later") steps.push([job.job.due_unix_ms, "due"]);
-  if (job.ending) steps.push([job.ending.ended_unix_ms, job.state]);
+  if (job.ending) steps.push([job.ending.ended_unix_ms, job.state, job.state]);
   return h(
     "ol",
     { class: "timeline" },
-    steps.filter(([at]) => at).map(([at, what]) => h("li", null, absoluteTime(at), " ", what)),
+    steps
+      .filter(([at]) => at)
+      .map(([at, what, state = ""]) => h("li", { "data-state": state }, absoluteTime(at), " ", what)),
   );
 }
 
@@ -179,7 +180,7 @@ function attempt(each, at, shownCause) {
     h("h3", null, `Attempt ${each.number}`, " ", badge(failed ? "failed" : "done"), " ", h("small", null, each.worker)),
     failed
       ? each.cause === shownCause
-        ? h("p", { class: "quiet" }, "see above")
+        ? h("p", { class: "quiet" }, "Its error is shown above.")
         : h("pre", { tabindex: 0 }, coloured(each.cause))
       : null,
     each.log ? h("details", null, h("summary", null, "Log"), logText(each.log)) : null,
