@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+import threading
 from datetime import date, datetime, timedelta
 from typing import Any, Literal
 from zoneinfo import ZoneInfo
@@ -44,20 +45,20 @@ async def load(context: Context, table: str) -> dict[str, int]:
     is_today, is_down = (
         context.run.due.astimezone(ZoneInfo(ZONE)).date() == days_ago(each) for each in (0, 6)
     )
-    await asyncio.sleep(rows / (100_000 if is_today else 2_000_000))
+    await _work_for(rows / (100_000 if is_today else 2_000_000))
     if table == "orders_us" and (is_down or (is_today and context.attempt == 1)):
         raise ConnectionError("warehouse-us closed the connection")
     return {"rows": rows}
 
 
 async def reserve_stock(order: int) -> dict[str, Any]:
-    await asyncio.sleep(0.3)
+    await _work_for(0.3)
     return {"order": order, "warehouse": "Leipzig"}
 
 
 async def charge_card(order: int, cents: int) -> dict[str, Any]:
     logging.getLogger("payments").warning("charging %s cents", cents)
-    await asyncio.sleep(0.2)
+    await _work_for(0.2)
     if order not in _refused:
         _refused.add(order)
         raise TimeoutError("the bank did not answer")
@@ -66,7 +67,7 @@ async def charge_card(order: int, cents: int) -> dict[str, Any]:
 
 @app.job(queue=QUEUE)
 async def print_label(order: int) -> str:
-    await asyncio.sleep(0.3)
+    await _work_for(0.3)
     return f"labels/{order}.pdf"
 
 
@@ -76,6 +77,11 @@ async def fulfil(flow: AsyncFlow, order: int) -> str:
     await flow.step(charge_card, order, 4200)
     await (await print_label.enqueue_async(order)).result()
     return await flow.wait("packed", str, days=3)
+
+
+async def _work_for(seconds: float) -> None:
+    """Stand in for real work, so that bars have a length; no test depends on this time."""
+    await asyncio.to_thread(threading.Event().wait, seconds)
 
 
 def days_ago(count: int) -> date:

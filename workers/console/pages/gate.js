@@ -44,7 +44,9 @@ export function view(data, route, tools) {
         { class: "timeline" },
         [...data.history]
           .reverse()
-          .map((note) => h("li", null, absoluteTime(note.unix_ms), ` ${note.what} `, note.by.join("; "))),
+          .map((note) =>
+            h("li", null, absoluteTime(note.unix_ms), ` ${note.what}${note.by.length ? ": " : ""}`, note.by.join("; ")),
+          ),
       ),
     ),
   ];

@@ -88,7 +88,7 @@ export function view(data, _route, { refresh }) {
       ["Retries", data.retries || ""],
       ["Started by", data.user],
       ["Parameters", Object.keys(data.info?.params ?? {}).length > 0 && h("code", null, toJson(data.info.params))],
-      ["Id", h("code", null, data.id)],
+      ["ID", h("code", null, data.id)],
     ),
     data.cause ? h("p", { class: "bad" }, data.cause) : null,
     stageGraph(

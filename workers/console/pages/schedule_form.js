@@ -51,6 +51,7 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
     { class: "form editor", onsubmit, "data-key": `${schedule.name} ${schedule.revision}` },
     schedule.isNew &&
       field("Name", "name", {
+        placeholder: "push-weekly-offer",
         required: true,
         pattern: "[A-Za-z0-9_.@\\-]+",
         title: "Letters, digits or any of _ . @ -",
@@ -81,7 +82,11 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
           )
         : [
             row(
-              field("Job function", "job", { required: true, list: "functions" }),
+              field("Job function", "job", {
+                required: true,
+                list: "functions",
+                placeholder: "choose one to see its arguments",
+              }),
               field("Queue", "queue", { required: !schedule.isNew, placeholder: "as declared" }),
             ),
             suggestions("functions", signature.names),
@@ -115,7 +120,7 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
           { class: draft.isEdited ? "submit unsaved" : "submit", "data-key": "submit" },
           field("Reason, for the history", "why"),
           h("button", { class: "strong" }, schedule.isNew ? "Create" : "Save"),
-          draft.isEdited && h("button", { type: "button", onclick: onDiscard }, "Discard changes"),
+          draft.isEdited && h("button", { type: "button", onclick: onDiscard }, "Discard"),
         )
       : h("p", { class: "quiet" }, "Your role may not change this schedule."),
   );

@@ -90,7 +90,7 @@ function list(schedules, refresh) {
           ["runs", (each) => h("code", null, each.runs)],
           ["rule", (each) => each.rule_words],
           [
-            "next",
+            `next, in ${zone}`,
             (each) =>
               each.paused
                 ? badge("paused")
@@ -144,7 +144,7 @@ function byHour({ first_unix_ms: first, count_max: most, schedules }) {
         h(
           "tr",
           null,
-          h("th", { scope: "col" }, "schedule"),
+          h("th", { scope: "col" }, "Schedule"),
           hours.map((at) => h("th", { scope: "col" }, formatClock(at, zone).slice(0, 2))),
         ),
       ),
