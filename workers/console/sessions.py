@@ -25,7 +25,7 @@ IDLE_S = 3600.0  # a session ends after this time without a request; open pages 
 SESSIONS_MAX = 2_000  # with those who wait to log in; each has its own connections
 LOG_INS_MAX = 8  # simultaneous log-ins; others wait
 WRONG_S = 1.0  # delay after a wrong password, against guessing
-BEARER_S = 60.0  # then a token logs in again, because members check its expiry only at a log-in
+TEMPORARY_S = 60.0  # then a temporary token logs in again, since only a log-in checks its expiry
 
 
 class OpenJobs(Protocol):
@@ -130,9 +130,10 @@ class Sessions:
             Refused, Unavailable: see `log_in`.
         """
         if (bearer := self._bearers.get(token)) is None:
+            reuse_s = TEMPORARY_S if token.expires_ms else IDLE_S
             bearer = self._bearers[token] = _Bearer(
                 asyncio.create_task(self._admit("", "", token.text), name="console log-in"),
-                asyncio.get_running_loop().call_later(BEARER_S, self._retire, token),
+                asyncio.get_running_loop().call_later(reuse_s, self._retire, token),
             )
         bearer.users += 1
         session = ""

@@ -53,13 +53,12 @@ async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str
 
 async def signal(request: Request) -> dict[str, Any]:
     """Send a signal."""
-    await send_signal(
-        request, await read_body(request, SignalBody), console_of(request).jobs.client
-    )
+    console, body = console_of(request), await read_body(request, SignalBody)
+    await send_signal(request, body, console.jobs.client, console.user)
     return {}
 
 
-async def send_signal(request: Request, body: SignalBody, client: JobClient) -> None:
+async def send_signal(request: Request, body: SignalBody, client: JobClient, by: str = "") -> None:
     """Encode a signal for the job in the path of a request, and send it through a client."""
     console = console_of(request)
     site, seal = console.jobs.site, sealer(await _codecs_for(request, body))
@@ -67,7 +66,7 @@ async def send_signal(request: Request, body: SignalBody, client: JobClient) -> 
         request.path_params["id"],
         body.signal,
         body.value,
-        by=console.user,
+        by=by,
         idempotency_key=body.idempotency_key,
     )
 

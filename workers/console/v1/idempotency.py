@@ -20,6 +20,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
+from coord.workers.console.bearer import bearer_token
 from coord.workers.console.console import console_of
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.job import DAY_MS, JobId
@@ -55,7 +56,9 @@ class Receipts:
         """Return the receipts for a key, which each user has for itself at each path."""
         console, app = console_of(request), request.app.state.application
         path = request.scope["path"].removeprefix(request.scope["root_path"])
-        owned = msgspec.json.encode([console.cluster_user, path, key])
+        # The name in a token stays the same when log-ins are switched on, unlike that of a client.
+        token = bearer_token(request.headers)
+        owned = msgspec.json.encode([token.user if token else console.cluster_user, path, key])
         content = owned + msgspec.json.encode(body, order="sorted")
         if app and app.codecs:  # or encrypted arguments could be guessed from the hash
             content = app.codecs.fingerprint(content)
@@ -101,8 +104,8 @@ class Receipts:
                 before, found = found, await self._read_afterwards()
                 if len(found) > len(before):
                     continue
-                if found:
-                    error.add_note(f"{len(found)} of the {count} jobs were enqueued")
+                if found:  # its own note counts only the last attempt
+                    error.__notes__ = [f"{len(found)} of the {count} jobs were enqueued"]
                 raise
             found = await self._read_afterwards()
             break

@@ -115,7 +115,7 @@ async def signal_job(
 async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
     """Cancel a job."""
     console = console_of(request)
-    state = await console.jobs.cancel(id, body.reason or f"by {console.user}", by=console.user)
+    state = await console.jobs.cancel(id, body.reason or f"by {console.user}")
     return CancelledJob(state.label)
 
 

@@ -12,7 +12,6 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from coord.errors import CoordError, ErrorCode, Misuse
-from coord.workers.console.console import console_of
 from coord.workers.console.responses import failure_response, json_response, read_bytes, status_of
 
 HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
@@ -87,8 +86,7 @@ class Operation:
             is_large = error.code is ErrorCode.REQUEST_TOO_LARGE
             return failure_response(error, 413 if is_large else 400)
         try:
-            async with console_of(request).jobs.activity.acting("program"):
-                found = await self.handler(request, **arguments)
+            found = await self.handler(request, **arguments)
         except CoordError as error:
             return failure_response(error, 422 if isinstance(error, Misuse) else status_of(error))
         return found if isinstance(found, Response) else json_response(found)

@@ -63,6 +63,7 @@ def running(folder):
             tokens = {name: root.auth.add_token(name, name) for name in ROLES}
             access = {"COORD_ENDPOINTS": endpoints, "COORD_TOKEN": tokens["operator"]}
             command = [sys.executable, "-m", "coord.cli", "worker", "start", "-A", APP, "-c", "1"]
+            command += ["--log-level", "warning"]
             with subprocess.Popen(command, env=os.environ | access) as worker:
                 try:
                     yield endpoints, root, tokens

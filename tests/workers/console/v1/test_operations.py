@@ -137,7 +137,7 @@ def test_tokens_have_the_rights_of_their_users(api):
 
 
 def test_a_temporary_token_expires_and_a_cookie_does_not_count(api, monkeypatch):
-    monkeypatch.setattr("coord.workers.console.sessions.BEARER_S", 0)
+    monkeypatch.setattr("coord.workers.console.sessions.TEMPORARY_S", 0)
     with browse(reaching(api.endpoints, SPACE), SPACE, app) as browser:
 
         def status(token):
@@ -212,6 +212,18 @@ def test_another_console_completes_a_batch_that_was_cut_off(api, queue, monkeypa
     assert api(f"/jobs/{ids[777]}")["tags"] == ["777"]
 
 
+def test_a_batch_that_stops_at_a_unique_key_says_how_far_it_came(api, queue):
+    twins = {"jobs": [echo(queue=queue, unique={"key": queue})] * 2}
+    for _ in range(2):
+        failure = api("/batches", twins, 409, key=queue)
+        assert (failure["outcome"], failure["error"].count("1 of the 2")) == ("partly done", 1)
+
+
+def test_the_released_route_takes_a_token_and_a_key(api, queue):
+    api.repeated("/../jobs/start", {"name": "echo", "queue": queue}, user="enqueuer")
+    assert api.count(queue) == 1
+
+
 def test_an_invalid_batch_enqueues_nothing(api, queue):
     good = echo(queue=queue)
     assert "jobs[1]" in api("/batches", {"jobs": [good, echo(priority=10)]}, 422)["error"]
@@ -264,6 +276,7 @@ def test_a_signal_arrives_once_and_a_stream_resumes(api):
     assert [data["result"] for _, data in events] == [["x", "y"]]
     api(f"{job}/signals", second, key="2")
     api(f"{job}/signals", second, 409)
+    assert api(f"/../activity?text={job.removeprefix('/jobs/')}")["records"] == []
     assert (api(f"{job}/state/phase"), api(f"{job}/state/other")) == ({"value": "listening"}, {})
 
 
