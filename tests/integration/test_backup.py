@@ -50,7 +50,7 @@ def test_a_follower_continues_after_a_restore_and_refuses_another_cluster(tmp_pa
             found = client.get("key")
             assert (found.kvs[0].value, found.revision > deleted) == (b"kept", True)
             wait_until_saved(found.revision)
-        assert restore(archive).store.current(b"key").value == b"kept"
+        assert restore(archive).store.current(b"key") == found.kvs[0]
         assert restore(archive, revision=deleted).store.current(b"key") is None
 
         fleet.kill("n1")

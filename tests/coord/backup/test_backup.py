@@ -4,6 +4,7 @@ import contextlib
 import json
 import random
 from pathlib import Path
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -20,7 +21,8 @@ from coord.diagnostics.members import Member
 from coord.errors import Corruption, ErrorCode, Misuse, NotDone, Unavailable, error_from
 from coord.protocol import limits
 from coord.protocol import requests as op
-from coord.protocol.frames import ReadFrame
+from coord.protocol.frames import ReadFrame, ReadReply
+from coord.protocol.model import KeyValue
 from coord.simulation.cluster.harness import lone_node
 from coord.wal.identity import IDENTITY_NAME
 from coord.wal.spool import Spool
@@ -51,7 +53,9 @@ class Cluster:
         return checked(self.lone.write(*ops)[-1])
 
     def read(self, request):
-        return checked(self.lone.ask(ReadFrame(1, False, (request,)))[-1].replies[0])
+        frame = self.lone.ask(ReadFrame(1, False, (request,)))[-1]
+        assert isinstance(frame, ReadReply)
+        return checked(frame.replies[0])
 
     def put(self, key, value=b""):
         return self.write(op.Put(key, value))
@@ -71,10 +75,10 @@ class Cluster:
     def snapshot_part(self, snapshot, part, endpoint):
         return self.read(op.SnapshotNext(snapshot, part))
 
-    def follower(self, archive, retention_ms=7 * DAY_MS):
+    def follower(self: Any, archive, retention_ms=7 * DAY_MS):
         return Follower(self, archive, retention_ms, lambda event, fields: None)
 
-    def command(self, *args):
+    def command(self: Any, *args):
         return CliRunner().invoke(main, list(map(str, args)), obj=Connector(lambda *_: self))
 
     def is_restored(self, archive, revision):
@@ -184,7 +188,7 @@ def test_a_delete_is_undone_to_the_millisecond_although_the_follower_was_down(ar
 
 @pytest.mark.parametrize("fault", ["full", "damaged"])
 def test_entries_that_no_member_has_are_a_named_gap(archive, tmp_path, fault):
-    cluster, errors = Cluster(log_bytes_in_memory=1500), []
+    cluster, errors = Cluster(log_bytes_in_memory=1500), list[str]()
     use, folder = cluster.lone.node.backups.use, tmp_path / "spool"
     use(Spool(folder, 1, errors.append, 0 if fault == "full" else limits.MIB))
     deleted_ms = delete_during_an_outage(cluster, archive)
@@ -347,7 +351,7 @@ def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
     cluster, archive, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("coord.cli.snapshot.unix_ms", lambda: 0)
-    restore = ("snapshot", "restore", archive.place, "--revision=3", "--data-dir", tmp_path / "n1")
+    restore = ["snapshot", "restore", archive.place, "--revision=3", "--data-dir", tmp_path / "n1"]
     restore += ("--name=n1", "--initial-cluster=n1=tcp://127.0.0.1:7411")
     assert "could repeat" in cluster.command(*restore, "--bump-revision=1").stderr
     assert "starts at revision 1000000006 or above" in cluster.command(*restore).stdout
@@ -385,7 +389,7 @@ def test_format_1_is_restored(tmp_path, form, key):
     archive = Archive(str(tmp_path), key)
     assert faults(archive) == []
     store = replay.restore(archive, until_unix_ms=START_MS + 3999).store
-    assert (store.revision, store.current(b"key").value) == (4, b"second")
+    assert store.current(b"key") == KeyValue(b"key", b"second", 2, 4, 2)
     assert replay.restore(archive).store.current(b"key") is None
 
 
