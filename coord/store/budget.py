@@ -7,6 +7,8 @@ version 0.3.0. It gets their answers, down to the numbers in the text of a refus
 
 from collections.abc import Sequence
 
+import msgspec
+
 from coord.errors import ErrorCode
 from coord.protocol import limits
 from coord.protocol.frames import Budget
@@ -18,24 +20,21 @@ SMALL_SCAN_KEYS = 1024  # such a scan is never refused
 _ENTRY_BUDGETS = 2  # so that one client's frame cannot defer those of all others
 
 
-class Account:
+class Account(msgspec.Struct, gc=False):
     """What the running operation, its frame and its entry have spent."""
 
-    __slots__ = (
-        "_bytes", "_entry_share", "_frame_share", "_keys", "_scanned", "budget", "is_charged",
-        "is_spent", "largest_bytes",
-    )  # fmt: skip
-
-    def __init__(self, budget: Budget | None = None) -> None:
-        self.budget = budget
-        self.is_spent = False
-        """Whether the rest of the frame must wait for another entry."""
-        self.is_charged = False
-        """Whether `end_operation` has something to do."""
-        self.largest_bytes = 0
-        """The memory of the largest answer in the frame."""
-        self._keys = self._bytes = self._scanned = 0
-        self._frame_share = self._entry_share = 0.0
+    budget: Budget | None = None
+    is_spent: bool = False
+    """Whether the rest of the frame must wait for another entry."""
+    is_charged: bool = False
+    """Whether `end_operation` has something to do."""
+    largest_bytes: int = 0
+    """The memory of the largest answer in the frame."""
+    _keys: int = 0
+    _bytes: int = 0
+    _scanned: int = 0
+    _frame_share: float = 0.0
+    _entry_share: float = 0.0
 
     @property
     def reply_bytes(self) -> int:
@@ -61,15 +60,15 @@ class Account:
             detail = f"at most {self.reply_keys} keys and {self.reply_bytes} bytes in one answer"
             raise Rejection(ErrorCode.REPLY_TOO_LARGE, detail)
 
-    def charge_answer(self, kvs: Sequence[KeyValue]) -> None:
-        """Count a part of the operation's answer.
+    def charge_answer(self, kvs: Sequence[KeyValue], size_bytes: int = 0) -> None:
+        """Count a part of the operation's answer; `size_bytes` is its size, if that is known.
 
         Raises:
             Rejection: all parts together are too large.
         """
         if kvs:
             self._keys += len(kvs)
-            self._bytes += kvs_bytes(kvs)
+            self._bytes += size_bytes or kvs_bytes(kvs)
             self.is_charged = True
             self.check_answer(self._keys if self.budget else 0, self._bytes)
 

@@ -653,8 +653,9 @@ class Keyspace:
     def settle(self) -> None:
         """Sort the new keys if there are many; called after each entry."""
         self.live.settle()
-        self.deleted.settle()
-        self.origin_order.settle()
+        if self.deleted.fresh or self.origin_order.fresh:
+            self.deleted.settle()
+            self.origin_order.settle()
 
     # --- packing ----------------------------------------------------------------------------
 
@@ -780,8 +781,6 @@ class Keyspace:
 
     def notify_scans(self, first_revision: int) -> None:
         """Inform the scans of keys about the changes from `first_revision` on."""
-        if not self.key_scans:
-            return
         history = self.history
         for revision in range(first_revision, history.revision + 1):
             entry = history.entry(revision)

@@ -250,17 +250,19 @@ class Store:
         self.meter.pause, space.unpacked_count = pause, 0
         space.account = Account(batch.budget)
         state.time_ms = max(state.time_ms, batch.time_ms)
-        first = space.revision + 1
+        first = space.history.revision + 1
         self._grants = 0
-        self._end_leases(batch.budget)
+        if space.leases.table:
+            self._end_leases(batch.budget)
         self._writers.expire(state.time_ms)
-        replies = tuple([self._apply_frame(frame) for frame in batch.frames])
+        replies = tuple(map(self._apply_frame, batch.frames))
         if batch.budget and self._writers.large_bytes > _KEPT_ANSWERS * batch.budget.reply_bytes:
             self._writers.evict(_KEPT_ANSWERS * batch.budget.reply_bytes)
         space.settle()
-        space.notify_scans(first)
+        if space.key_scans:
+            space.notify_scans(first)
         self.meter.pause = no_pause
-        return Applied(replies, Revision(first), Revision(space.revision))
+        return Applied(replies, Revision(first), Revision(space.history.revision))
 
     def _end_leases(self, budget: Budget | None) -> None:
         """End expired leases in order of expiry, each in its own revision, within the budget."""
@@ -327,11 +329,10 @@ class Store:
 
     def _run(self, ops: tuple[WriteOp, ...]) -> list[Reply]:
         """Run operations in order; sequences of simple puts take the fast path."""
-        kinds = set(map(type, ops))
         self.meter.spend(_OPERATION_WORK * len(ops))
-        if kinds == _RENEWALS:  # they cannot fail, and make no revision
-            return list(map(self._keep_alive, ops))  # type: ignore[arg-type]
-        if Put not in kinds:
+        if Put not in map(type, ops):
+            if _RENEWALS.issuperset(map(type, ops)):  # they cannot fail, and make no revision
+                return list(map(self._keep_alive, ops))  # type: ignore[arg-type]
             return list(map(self._execute, ops))
         replies: list[Reply] = []
         rest = iter(ops)

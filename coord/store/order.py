@@ -90,8 +90,12 @@ class OrderedKeys(Generic[K]):
         first = bisect_left(self._greatest, keys[0])
         chunk = self._chunks[first]
         at = bisect_left(chunk, keys[0])
-        if chunk[at : at + len(keys)] == keys:  # as at the head of a queue
-            del chunk[at : at + len(keys)]
+        stop = bisect_right(chunk, keys[-1], at)
+        if keys[-1] <= chunk[-1] and stop - at <= _SPARSE * len(keys):  # as at the head of a queue
+            around = chunk[at:stop]
+            kept = [] if around == keys else list(filterfalse(set(keys).__contains__, around))
+            assert len(kept) + len(keys) == len(around), "removed key is not in the order"
+            chunk[at:stop] = kept
             if len(chunk) < _MERGE_KEYS:
                 self._shrink(first)
             return
@@ -227,6 +231,8 @@ class OrderedKeys(Generic[K]):
             if stop - at < _RESORT_KEYS:
                 for key in keys[at:stop] if stop - at > 1 else (keys[at],):
                     insort(chunk, key)
+            elif (gap := bisect_left(chunk, keys[at])) == bisect_left(chunk, keys[stop - 1], gap):
+                chunk[gap:gap] = keys[at:stop]  # as at the tail of a queue
             else:
                 chunk += keys[at:stop]
                 chunk.sort()

@@ -53,6 +53,9 @@ def read_range(space: Keyspace, op: Range) -> RangeReply:
     Raises:
         Rejection: the revision is compacted or in the future, or the budget is exceeded.
     """
+    is_plain = not (op.revision or op.sort_order or op.sort_target or has_filters(op))
+    if is_plain and (reply := _read_plainly(space, op)):
+        return reply
     if op.revision > 0:
         check_revision(space, op.revision)
     account, is_now = space.account, _is_now(space, op)
@@ -70,6 +73,36 @@ def read_range(space: Keyspace, op: Range) -> RangeReply:
         raise
     account.charge_answer(reply.kvs)
     return reply
+
+
+def _read_plainly(space: Keyspace, op: Range) -> RangeReply | None:
+    """Answer a read of current keys in their order; None if they are packed, or too many."""
+    account = space.account
+    if op.range_end:
+        high = high_of(op.range_end)
+        if space.packed.count and space.packed.count_of(op.key, high):
+            return None
+        if op.count_only:
+            return RangeReply(space.shown_revision, (), False, space.live.count(op.key, high))
+        most = min(op.limit or FEW_KEYS, FEW_KEYS, account.reply_keys)
+        keys = space.live.slice(op.key, high, most)
+        count = len(keys) if len(keys) < most else space.live.count(op.key, high)
+        if most < min(count, op.limit or count):
+            return None
+        space.meter.spend(len(keys))
+        kvs = tuple(map(space.latest.__getitem__, keys))
+        if op.keys_only:
+            kvs = tuple(map(_nameplate, kvs))
+        if (size_bytes := kvs_bytes(kvs)) > account.reply_bytes:
+            return None
+    elif op.keys_only or op.count_only:
+        return None
+    elif (kv := space.current(op.key)) is None:
+        return RangeReply(space.shown_revision)
+    else:
+        kvs, count, size_bytes = (kv,), 1, len(kv.key) + len(kv.value)
+    account.charge_answer(kvs, size_bytes)
+    return RangeReply(space.shown_revision, kvs, count > len(kvs), count)
 
 
 def _is_now(space: Keyspace, op: Range) -> bool:

@@ -65,8 +65,7 @@ def sort_by_key(kvs: list[KeyValue]) -> None:
 
 def takes_first_keys(op: Range) -> bool:
     """Whether a read limits its range before it sorts, as etcd does without a sort order."""
-    in_key_order = op.sort_order is SortOrder.ASCEND and op.sort_target is SortTarget.KEY
-    return not has_filters(op) and (not op.sort_order or in_key_order)
+    return not (has_filters(op) or (op.sort_order and sorts(op)))
 
 
 def needs_values(op: Range) -> bool:

@@ -117,7 +117,10 @@ def order_limit(job: Job) -> str:
 
 def order_limit_in(limits: Iterable[str]) -> str:
     """Return the one of these limits that is an order key; "" if none is."""
-    return next((name for name in limits if name.startswith(ORDER_LIMITS)), "")
+    for name in limits:
+        if name.startswith(ORDER_LIMITS):
+            return name
+    return ""
 
 
 def line_key(places: KeyLayout, limit: str, job_id: JobId) -> bytes:

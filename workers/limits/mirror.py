@@ -75,10 +75,11 @@ class LimitMirror:
         arrived: dict[Ticket, list[str]] = {}
         woken: dict[str, None] = {}
         ruled: list[str] = []
+        put = EventKind.PUT  # the members of an enum are slow to look up
         for event in events:
             self.revision = event.kv.mod_revision
             name, part, job = self._parts(event.kv.key)
-            is_put = event.kind is EventKind.PUT
+            is_put = event.kind is put
             if part == b"waiting" and (ticket := ticket_of(job)):
                 if is_put:
                     arrived.setdefault(ticket, []).append(name)

@@ -262,3 +262,10 @@ def test_a_snapshot_that_is_dropped_holds_nothing_up() -> None:
     next(snapshot)
     del snapshot
     assert feed.store.tidy(100) is True
+
+
+def test_only_watched_keys_become_events() -> None:
+    feed = Feed()
+    feed.many(Put(b"b1"), Put(b"c1"), Txn((), tuple(map(Put, (b"b2", b"c2", b"c3", b"c4", b"d")))))
+    revisions = feed.store.events(2, 4, (b"a", b"b", b"d", b"e"))
+    assert [[each.kv.key for each in some] for some in revisions] == [[b"b1"], [], [b"b2", b"d"]]
