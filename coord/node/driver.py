@@ -53,6 +53,8 @@ from coord.wal.interfaces import Completion, SnapshotSaved, Storage
 _PEER_MESSAGES_PER_TURN = 512
 _LONG_TURN_MS = 50.0  # from then on, renewals are served in the pauses of an iteration
 _SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of the members
+_QUIET_TICKS = 2  # without requests and entries, after which a node counts as idle
+_SLEEP_TICKS_MAX = 7  # longer than between two heartbeats, which wake a follower anyway
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
 
@@ -169,7 +171,9 @@ class Node:
         self._deferred: list[Completion] = []  # polled during a pause
         self._turn_began_ms = self._last_tick_ms = clock.now_ms()
         self._ticks = 0
-        self._busy_ticks = 0  # passed during long operations; only the core knows of them yet
+        self._busy_ticks = 0  # passed in long operations or sleep; only the core knows of them yet
+        self._idle_from_tick = _QUIET_TICKS
+        self._skipped_ticks = 0  # the next ones, for which an idle node does not wake
         self._spared_by = 0
         self.expects_more = False
         """Whether the last iteration made progress, so that more work will follow soon."""
@@ -228,7 +232,8 @@ class Node:
         now_ms = self._clock.now_ms()
         if self._replica.is_busy or self._deferred:
             return now_ms
-        return self._frontend.next_wake_ms(now_ms, self._last_tick_ms + self._settings.tick_ms)
+        sleep_ms = (1 + self._skipped_ticks) * self._settings.tick_ms
+        return self._frontend.next_wake_ms(now_ms, self._last_tick_ms + sleep_ms)
 
     # --- the turn ---------------------------------------------------------------------------
 
@@ -237,7 +242,9 @@ class Node:
         replica, group, frontend = self._replica, self._group, self._frontend
         self._turn_began_ms = now_ms = self._clock.now_ms()
         applied = self._applier.index
-        replica.time.begin_turn(now_ms)
+        replica.time.begin_turn(now_ms, self._skipped_ticks * self._settings.tick_ms)
+        if self._skipped_ticks:
+            self._make_up_ticks(now_ms)
         self._poll_storage()
         self._poll_peers()
         self._write_down()
@@ -256,6 +263,10 @@ class Node:
         frontend.go_on(now_ms)
         index = self._applier.index
         self.expects_more = bool(received) or index != applied or index < self.core.last_index
+        if self.expects_more:
+            self._idle_from_tick = self._ticks + _QUIET_TICKS
+        elif self._ticks >= self._idle_from_tick:
+            self._skipped_ticks = self._needless_ticks(now_ms)
         ended_ms = self._clock.now_ms()
         group.turns.record(ended_ms - now_ms, ended_ms)
 
@@ -306,6 +317,22 @@ class Node:
                 self._group.members.on_peer_frame(frame, self._clock.now_ms())
             elif frame.cluster == self._settings.cluster and frame.to == self._settings.node:
                 self._frontend.on_peer_frame(frame)
+
+    def _needless_ticks(self, now_ms: float) -> int:
+        """Return how many of the next ticks would only be counted."""
+        horizon_ms = now_ms + 2 * _SLEEP_TICKS_MAX * self._settings.tick_ms
+        if not self.leader or self._replica.needs_ticks(horizon_ms):
+            return 0
+        return min(self.core.ticks_until_due, _SLEEP_TICKS_MAX) - 1
+
+    def _make_up_ticks(self, now_ms: float) -> None:
+        """Give the core the ticks of a sleep, before the message that may have ended it."""
+        tick_ms = self._settings.tick_ms
+        for _ in range(min(int((now_ms - self._last_tick_ms) // tick_ms), self._skipped_ticks)):
+            self._last_tick_ms += tick_ms
+            self._busy_ticks += 1
+            self._consensus.step(Tick())
+        self._skipped_ticks = 0
 
     def _pass_time(self, now_ms: float) -> None:
         if now_ms - self._last_tick_ms < self._settings.tick_ms and not self._busy_ticks:

@@ -118,6 +118,11 @@ class RaftCore:
         return self._state.role
 
     @property
+    def ticks_until_due(self) -> int:
+        """In how many ticks a heartbeat or an election is due; at least 1."""
+        return max(self._role.ticks_until_due(), 1)
+
+    @property
     def is_leader(self) -> bool:
         """Whether this node considers itself the leader of its term."""
         return self._state.role is Role.LEADER

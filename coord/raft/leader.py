@@ -75,6 +75,12 @@ class Leader(Behaviour):
 
     # --- time ------------------------------------------------------------------------------
 
+    def ticks_until_due(self) -> int:
+        """Return in how many ticks the next heartbeat or check of the quorum is due."""
+        settings = self._state.settings
+        until_check = settings.election_ticks - self._state.elapsed_ticks
+        return min(settings.heartbeat_ticks - self._heartbeat_ticks, until_check)
+
     def on_tick(self) -> None:
         """Send heartbeats, and step down when no quorum was heard for an election timeout."""
         state = self._state

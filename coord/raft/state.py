@@ -66,6 +66,10 @@ class Behaviour:
         self.handlers: dict[type, Callable[[Any], None]] = {}
         """Handlers for messages of the current term; others are ignored."""
 
+    def ticks_until_due(self) -> int:
+        """Return in how many ticks the next timer runs out."""
+        return self._state.timeout_ticks - self._state.elapsed_ticks
+
     def on_tick(self) -> None:
         """Handle a clock tick."""
 

@@ -31,9 +31,12 @@ class ClusterTime:
         self._base_ms = stamp_ms
         self._since_ms = now_ms
 
-    def begin_turn(self, now_ms: float) -> None:
-        """Start an iteration of the loop, which will read what has arrived since the last one."""
-        missed_ms = now_ms - max(self._read_ms, self._since_ms) - self._turn_ms
+    def begin_turn(self, now_ms: float, idle_ms: float = 0.0) -> None:
+        """Start an iteration of the loop, which will read what has arrived since the last one.
+
+        `idle_ms` is a sleep that the loop has chosen, which is not a stall.
+        """
+        missed_ms = now_ms - max(self._read_ms, self._since_ms) - self._turn_ms - idle_ms
         if missed_ms > 0:
             self._since_ms += missed_ms
         self._read_ms = now_ms

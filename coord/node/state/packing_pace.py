@@ -27,6 +27,8 @@ class PackingPace:
         self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
         self.has_begun = False
         """Whether the store has ever been large enough; most are not."""
+        self.has_more = False
+        """Whether the last step has left work."""
         self._idle_revision = 0  # this one and all before are old enough
 
     def tick(self, store: Store, now_ms: float, is_tight: bool = False) -> None:
@@ -52,7 +54,7 @@ class PackingPace:
         idle = store.revision if self._packing is self._eager else self._idle_revision
         if self._packing is self._early:
             idle = 0
-        has_more = store.pack(self._packing, idle + 1, time_ms)
+        self.has_more = has_more = store.pack(self._packing, idle + 1, time_ms)
         self.steps = self.steps - 1 if has_more and store.packed_count != packed else 0
 
     def hurry(self, store: Store) -> bool:

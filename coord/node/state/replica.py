@@ -65,6 +65,13 @@ class Replica:
         has_chores = self._more_to_tidy or self._packing.steps > 0
         return self.applying.backlog or self.saving.can_go_on or has_chores
 
+    def needs_ticks(self, until_ms: float) -> bool:
+        """Whether ticks pace some work now, or a lease may end before this local time."""
+        deadline_ms = self.applying.store.next_deadline_ms()
+        if deadline_ms is not None and deadline_ms <= self.time.reckon_ms(until_ms):
+            return True
+        return self._packing.has_more or self.saving.busy
+
     def apply(self, now_ms: float) -> None:
         """Apply a slice of the committed entries; a new leader serves once it has caught up."""
         applying, consensus, settings = self.applying, self._consensus, self._settings
