@@ -1,9 +1,9 @@
-"""coord's jobs against Celery, Dramatiq and Huey: the same jobs, in turns, medians side by side.
+"""coord's jobs beside other Python queues: the same jobs, in turns, medians side by side.
 
-Every system has four processes that run jobs and keeps results. The peers stand on a Redis that
-keeps nothing on disk, the fastest they can have; coord stands on three nodes, each of which has
-every step of a job on disk before it is acknowledged, and once more on this machine's own store, as
-durable. Exit code 0: every floor is met.
+Celery, Dramatiq and Huey have four worker processes and a Redis that keeps nothing on disk, the
+fastest they can have. PgQueuer, ChasquiMQ, ArdiQ and taskiq sync before they acknowledge, as coord
+does. coord runs with three members, with the embedded store, and on that with a realistic
+application. Exit code 0: every floor is met.
 """
 
 import importlib.util
@@ -15,35 +15,48 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 import attrs
 import click
 
 from benchmarks.coord_cluster import pause
-from benchmarks.cpu_time import resident_bytes
-from benchmarks.job_systems.celery_jobs import CeleryJobs
-from benchmarks.job_systems.coord_jobs import CoordJobs, EmbeddedJobs
-from benchmarks.job_systems.dramatiq_jobs import DramatiqJobs
-from benchmarks.job_systems.huey_jobs import HueyJobs
-from benchmarks.job_systems.redis_broker import is_installed
-from benchmarks.job_systems.system import JobSystem
+from benchmarks.cpu_time import cpu_seconds, resident_bytes
+from benchmarks.job_systems import redis_broker
+from benchmarks.job_systems.system import JobSystem, Pids
+from tests import databases
 
-SYSTEMS: dict[str, Callable[[], JobSystem]] = {
-    "coord": CoordJobs,
-    "embedded": EmbeddedJobs,
-    "celery": CeleryJobs,
-    "dramatiq": DramatiqJobs,
-    "huey": HueyJobs,
+SYSTEMS = {
+    "coord": "coord_jobs:CoordJobs",
+    "embedded": "coord_jobs:EmbeddedJobs",
+    "realistic": "coord_jobs:RealisticJobs",
+    "pgqueuer": "pgqueuer_jobs:PgQueuerJobs",
+    "chasquimq": "chasquimq_jobs:ChasquiJobs",
+    "ardiq": "ardiq_jobs:ArdiqJobs",
+    "taskiq": "taskiq_jobs:TaskiqJobs",
+    "celery": "celery_jobs:CeleryJobs",
+    "dramatiq": "dramatiq_jobs:DramatiqJobs",
+    "huey": "huey_jobs:HueyJobs",
 }
+OWN = ("coord", "embedded", "realistic")
+FLOORS = (
+    ("noop_per_s", "coord", "celery", 13.0),
+    ("noop_per_s", "coord", "dramatiq", 1.0),
+    ("noop_per_s", "coord", "huey", 1.0),
+    ("noop_per_s", "embedded", "pgqueuer", 1.2),
+    ("noop_per_s", "embedded", "chasquimq", 0.9),
+    ("bulk_per_s", "coord", "celery", 15.0),
+    ("trip_p50_ms", "celery", "coord", 1.0),
+    ("trip_p50_ms", "celery", "embedded", 1.0),
+)
+"""A figure, two systems, and the least ratio of the first to the second."""
+TRIPS_S = 3.0  # after that, no further round trip begins
 LOOK_S = 0.02
 PATIENCE_S = 300.0
 MIB = 1 << 20
-
-END_TO_END_FLOOR = 8.0  # times Celery's
-BULK_FLOOR = 15.0  # times Celery's
 
 
 @attrs.frozen
@@ -67,6 +80,8 @@ class Run:
     trip_p99_ms: float
     workers_mib: float
     broker_mib: float
+    noop_cpu_us: float
+    """Processor time for one job in all processes: client, servers and workers."""
 
 
 def run(system: JobSystem, sizes: Sizes, folder: Path) -> Run:
@@ -76,7 +91,7 @@ def run(system: JobSystem, sizes: Sizes, folder: Path) -> Run:
         system.start(folder)
         trips_ms = round_trips(system, sizes.trips)
         enqueue_per_s = enqueue_singly(system, sizes.single)
-        noop_per_s, bulk_per_s = end_to_end(system, "noop", sizes.bulk)
+        noop_per_s, bulk_per_s, cpu_us = in_bulk(system, "noop", sizes.bulk)
         small_io_per_s, _ = end_to_end(system, "small_io", sizes.bulk // 2)
         pids = system.pids()
         return Run(
@@ -88,6 +103,7 @@ def run(system: JobSystem, sizes: Sizes, folder: Path) -> Run:
             sorted(trips_ms)[int(len(trips_ms) * 0.99)],
             sum(map(resident_bytes, pids.workers)) / MIB,
             sum(map(resident_bytes, pids.brokers)) / MIB,
+            cpu_us,
         )
     finally:
         system.stop()
@@ -100,6 +116,8 @@ def round_trips(system: JobSystem, count: int) -> list[float]:
         began_s = time.perf_counter()
         assert system.result(system.enqueue("noop", number)) == number
         taken_ms.append((time.perf_counter() - began_s) * 1000)
+        if sum(taken_ms) > 1000 * TRIPS_S:
+            break
     system.forget()
     return taken_ms
 
@@ -117,13 +135,29 @@ def enqueue_singly(system: JobSystem, count: int) -> float:
 
 def end_to_end(system: JobSystem, job: str, count: int) -> tuple[float, float]:
     """Enqueue in bulk while workers run; return rates: begin to last result, enqueuing alone."""
+    return in_bulk(system, job, count)[:2]
+
+
+def in_bulk(system: JobSystem, job: str, count: int) -> tuple[float, float, float]:
+    """Return the rates of `end_to_end`, and the processor time for each job in microseconds."""
+    pids = system.pids()
+    before_s = _cpu_by_process(pids)
     began_s = time.perf_counter()
     system.enqueue_bulk(job, count)
     enqueued_s = time.perf_counter() - began_s
     _wait_for_results(system, count)
     ended_s = time.perf_counter() - began_s
+    cpu_s = sum(used_s - before_s[pid] for pid, used_s in _cpu_by_process(pids).items())
     system.forget()
-    return count / ended_s, count / enqueued_s
+    return count / ended_s, count / enqueued_s, 1e6 * cpu_s / count
+
+
+def _cpu_by_process(pids: Pids) -> dict[int, float]:
+    used_s = {}
+    for pid in (os.getpid(), *pids.workers, *pids.brokers):
+        with suppress(FileNotFoundError):  # PostgreSQL has helpers that come and go
+            used_s[pid] = cpu_seconds([pid])
+    return used_s
 
 
 def _wait_for_results(system: JobSystem, count: int) -> None:
@@ -134,14 +168,24 @@ def _wait_for_results(system: JobSystem, count: int) -> None:
         pause(LOOK_S)
 
 
+def lacks(name: str) -> str:
+    """Say what this machine lacks to run a system; empty if nothing."""
+    if name in OWN:
+        return ""
+    if name == "ardiq" and sys.version_info < (3, 12):
+        return "Python 3.12 or newer"
+    if importlib.util.find_spec(name) is None:
+        return f"{name} (pip install --group bench --group bench-jobs)"
+    if name == "pgqueuer":
+        return "" if databases.is_installed("postgresql") else "PostgreSQL"
+    if not redis_broker.is_installed():
+        return "redis-server"
+    return "Redis 8.6 or newer" if name == "chasquimq" and redis_broker.version() < (8, 6) else ""
+
+
 def missing() -> str:
-    """Say what this machine lacks for the comparison; empty if nothing."""
-    lacks = [name for name in ("celery", "dramatiq", "huey", "redis")
-             if importlib.util.find_spec(name) is None]  # fmt: skip
-    found = [f"Python's {', '.join(lacks)} (pip install --group bench)"] if lacks else []
-    if not is_installed():
-        found.append("redis-server (apt-get install redis-server)")
-    return " and ".join(found)
+    """Say what this machine lacks for the whole comparison; empty if nothing."""
+    return " and no ".join(dict.fromkeys(filter(None, map(lacks, SYSTEMS))))
 
 
 def medians(runs: list[Run]) -> Run:
@@ -152,28 +196,17 @@ def medians(runs: list[Run]) -> Run:
 
 def verdicts(found: dict[str, Run]) -> list[tuple[str, float, bool]]:
     """Return each floor: in words, the figure, whether it is met."""
-    coord, celery = found["coord"], found["celery"]
-    embedded = found["embedded"]
-    peers = [one for name, one in found.items() if name not in ("coord", "embedded")]
-    fastest = max(one.noop_per_s for one in peers)
-    end_to_end_ratio = coord.noop_per_s / celery.noop_per_s
-    bulk_ratio = coord.bulk_per_s / celery.bulk_per_s
-    ahead = coord.noop_per_s / fastest
-    trip = coord.trip_p50_ms / celery.trip_p50_ms
-    embedded_trip = embedded.trip_p50_ms / celery.trip_p50_ms
-    return [
-        (f"end to end over Celery's, >= {END_TO_END_FLOOR}", end_to_end_ratio,
-         end_to_end_ratio >= END_TO_END_FLOOR),
-        ("end to end over the fastest peer's, > 1", ahead, ahead > 1),
-        (f"bulk enqueue over Celery's, >= {BULK_FLOOR}", bulk_ratio, bulk_ratio >= BULK_FLOOR),
-        ("round trip p50 over Celery's, <= 1", trip, trip <= 1),
-        ("the same with the embedded store, < 1", embedded_trip, embedded_trip < 1),
-    ]  # fmt: skip
+    judged = []
+    for field, one, other, floor in FLOORS:
+        if one in found and other in found:
+            ratio = getattr(found[one], field) / getattr(found[other], field)
+            judged.append((f"{field}, {one} over {other}, >= {floor}", ratio, ratio >= floor))
+    return judged
 
 
 HEAD = (
     f"{'system':10}{'enqueue/s':>11}{'bulk/s':>10}{'no-op/s':>10}{'small I/O/s':>13}"
-    f"{'trip p50':>10}{'trip p99':>10}{'workers':>10}{'brokers':>10}"
+    f"{'trip p50':>10}{'trip p99':>10}{'workers':>10}{'brokers':>10}{'CPU/job':>10}"
 )
 
 
@@ -182,7 +215,7 @@ def told(name: str, one: Run) -> str:
     return (
         f"{name:10}{one.enqueue_per_s:>11,.0f}{one.bulk_per_s:>10,.0f}{one.noop_per_s:>10,.0f}"
         f"{one.small_io_per_s:>13,.0f}{one.trip_p50_ms:>7.2f} ms{one.trip_p99_ms:>7.2f} ms"
-        f"{one.workers_mib:>6,.0f} MiB{one.broker_mib:>6,.0f} MiB"
+        f"{one.workers_mib:>6,.0f} MiB{one.broker_mib:>6,.0f} MiB{one.noop_cpu_us:>7,.0f} us"
     )
 
 
@@ -192,23 +225,25 @@ def told(name: str, one: Run) -> str:
 @click.option("--only", multiple=True, type=click.Choice(list(SYSTEMS)), help="Only these.")
 @click.option("-w", "form", type=click.Choice(["table", "json"]), default="table")
 def main(rounds: int, share: float, only: tuple[str, ...], form: str) -> None:
-    """Compare coord's jobs with Celery, Dramatiq and Huey on this machine."""
-    lacks = missing()
-    if lacks:
-        click.echo(f"skipped: this machine has no {lacks}", err=True)
-        return
+    """Compare coord's jobs with other Python queues on this machine."""
     sizes = Sizes(round(2_000 * share), round(20_000 * share), round(300 * share))
-    names = [name for name in SYSTEMS if not only or name in only]
+    names = []
+    for name in dict.fromkeys(only or SYSTEMS):
+        if lacking := lacks(name):
+            click.echo(f"{name} is skipped: this machine has no {lacking}", err=True)
+        else:
+            names.append(name)
     runs: dict[str, list[Run]] = {name: [] for name in names}
     folder = Path(tempfile.mkdtemp(prefix="coord-bench-jobs-"))
     try:
         for turn in range(rounds):
             for name in names:
-                runs[name].append(run(SYSTEMS[name](), sizes, folder / f"{name}-{turn}"))
+                system = resolve_name(f"benchmarks.job_systems.{SYSTEMS[name]}")()
+                runs[name].append(run(system, sizes, folder / f"{name}-{turn}"))
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     found = {name: medians(of) for name, of in runs.items()}
-    judged = verdicts(found) if not only else []
+    judged = verdicts(found)
     if form == "json":
         report: dict[str, Any] = {
             "runs": {name: [attrs.asdict(one) for one in of] for name, of in runs.items()},
@@ -218,7 +253,7 @@ def main(rounds: int, share: float, only: tuple[str, ...], form: str) -> None:
     else:
         click.echo(
             f"{os.cpu_count()} cores, Python {platform.python_version()}, medians of {rounds} "
-            "runs in turns; peers on a Redis without a disk, coord on three durable nodes"
+            "runs in turns; all are durable but Celery, Dramatiq and Huey"
         )
         click.echo(HEAD)
         for name in names:

@@ -47,6 +47,11 @@ def children(pid: int, name: str) -> list[int]:
     return found
 
 
+def family(pid: int) -> tuple[int, ...]:
+    """Return a process and all its descendants."""
+    return (pid, *(each for child in children(pid, "") for each in family(child)))
+
+
 def _stat(pid: int) -> list[str]:
     # The second field is a name in brackets that may hold spaces; what follows is fixed.
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()

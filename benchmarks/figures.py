@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from benchmarks import compare_etcd, compare_jobs
+from benchmarks.compare_jobs import OWN
 from coord.version import VERSION
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -23,8 +24,21 @@ LOADS = {
     "linearizable get, 1000": "linearizable reads, 1,000 in flight",
     "watch, 100 watchers, 1 write": "events for 100 watchers, one write at a time",
 }
+SYSTEMS = {
+    "coord": "coord, three members",
+    "embedded": "coord, embedded",
+    "realistic": "coord, embedded, realistic application",
+    "pgqueuer": "PgQueuer {}",
+    "chasquimq": "ChasquiMQ {}",
+    "ardiq": "ArdiQ {}",
+    "taskiq": "taskiq {}",
+    "celery": "Celery {}, in memory",
+    "dramatiq": "Dramatiq {}, in memory",
+    "huey": "Huey {}, in memory",
+}
 JOB_FIGURES = {
     "noop_per_s": "empty jobs completed per second",
+    "noop_cpu_us": "processor time per job in µs",
     "bulk_per_s": "jobs enqueued per second, in bulk",
     "enqueue_per_s": "jobs enqueued per second, one at a time",
     "trip_p50_ms": "one job from enqueue to result, median in ms",
@@ -63,10 +77,9 @@ def server_version(program: str) -> str:
 
 
 def jobs_table(runs: dict[str, Runs], systems: list[str], fields: list[str]) -> str:
-    own = {"coord": "coord, three members", "embedded": "coord, embedded"}
-    names = [own.get(each) or f"{each.title()} {version(each)}" for each in systems]
-    rows = [[JOB_FIGURES[f], *(median(runs[each], f) for each in systems)] for f in fields]
-    return table(["jobs", *names], rows)
+    names = {each: SYSTEMS[each].format("" if each in OWN else version(each)) for each in systems}
+    rows = [[names[each], *(median(runs[each], field) for field in fields)] for each in systems]
+    return table(["system", *(JOB_FIGURES[field] for field in fields)], rows)
 
 
 def keys_table(loads: list[dict[str, Any]], title: str, field: str) -> str:
@@ -98,8 +111,9 @@ def main(rounds: int, share: float) -> None:
     machine = (
         f"Measured with coord {VERSION} and Python {platform.python_version()} on one machine with "
         f"{os.cpu_count()} cores ({models[0] if models else platform.machine()}), as medians of "
-        f"{rounds} runs.\nThe other job queues use Redis {server_version('redis-server')} without "
-        "persistence, while coord and etcd write to disk."
+        f"{rounds} runs.\nPgQueuer uses PostgreSQL, and the other job queues Redis "
+        f"{server_version('redis-server')}. All sync to disk before they answer, unless marked "
+        '"in memory".'
     )
     rates = ("operations per second", "per_second")
     write(
@@ -109,7 +123,9 @@ def main(rounds: int, share: float) -> None:
         f"{keys_table(loads, *rates)}\n\n{keys_table(loads, 'latency, p99 in ms', 'p99_ms')}",
     )
     fields = ["noop_per_s", "enqueue_per_s", "trip_p50_ms"]
-    jobs = jobs_table(runs, ["coord", "celery", "huey"], fields)
+    jobs = jobs_table(
+        runs, [each for each in runs if each not in ("realistic", "dramatiq")], fields
+    )
     write("README.md", f"{machine}\n\n{jobs}\n\n{keys_table(loads[:2], *rates)}")
 
 

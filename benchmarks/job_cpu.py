@@ -21,7 +21,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -53,10 +53,17 @@ def connector() -> Any:
     from coord.node.refusals import mend_write_frame
     from coord.protocol.frames import Batch, WatchEvents
     from coord.store.sizes import answer_bytes
-    from coord.store.watches import select
+    from coord.store.watches import WatchIndex, WatchSpec
 
     instant: Any = import_module("coord.testing.instant_node")  # its path in all versions
     node = instant.InstantNode(lambda: 1)
+
+    @cache
+    def index_of(*specs: WatchSpec) -> WatchIndex:
+        index = WatchIndex()
+        for number, spec in enumerate(specs):
+            index.add(number, spec)
+        return index
 
     def apply(frame: Any) -> Any:
         assert mend_write_frame(frame) is None
@@ -65,14 +72,13 @@ def connector() -> Any:
         node.store.footprint.follow()
         sum(map(answer_bytes, applied.replies[0]))
         watches = [(to, watch) for to in node.channels for watch in to.watches.values()]
-        starts = tuple(watch.spec.key for _, watch in watches)
-        revisions = node.store.events(applied.first_revision, applied.last_revision, starts)
-        events = [event for some in revisions for event in some]
-        for to, watch in watches:
-            watch.next_revision = node.store.revision + 1
-            own = [each for each in events if each.kv.key.startswith(watch.spec.key)]
-            if own and (chosen := select(watch.spec, own)):
-                to.say(WatchEvents((watch.number,), node.store.revision, False, tuple(chosen)))
+        index = index_of(*(watch.spec for _, watch in watches))
+        revisions = node.store.events(applied.first_revision, applied.last_revision, index.starts)
+        for _, watch in watches:
+            watch.next_revision = applied.last_revision + 1
+        for found in index.match(event for some in revisions for event in some):
+            for to, watch in map(watches.__getitem__, found.watchers):
+                to.say(WatchEvents((watch.number,), applied.last_revision, False, found.events))
         return applied.replies[0]
 
     node.apply = apply
@@ -91,8 +97,10 @@ def ignore_load() -> None:
 
 async def serve(options: argparse.Namespace) -> None:
     """Measure one round for each line of input, and print its microseconds for each job."""
-    from job_cpu_app import ARGUMENT, create
+    from job_cpu_app import ARGUMENT, LIMITS, create
 
+    from coord.workers import Limit
+    from coord.workers.limits.store import LimitStore
     from coord.workers.worker.settings import CrewSettings, WorkerSettings
     from coord.workers.worker.shutdown import Urgency
     from coord.workers.worker.telemetry import configure_log
@@ -103,6 +111,8 @@ async def serve(options: argparse.Namespace) -> None:
     app, job = create(connect=(connect := connector()))
     pool = CrewSettings("job_cpu_app:app", 64 if options.is_async else 2)
     worker: Any = Worker(await connect(), WorkerSettings("w", pool, ttl_ms=3_000_000))
+    for name in LIMITS:
+        await LimitStore(await connect()).set(name, Limit(100 * JOBS))
     running = asyncio.create_task(worker.run())
     await (await job.enqueue_async(ARGUMENT)).result()
     gc.set_threshold(50_000)
@@ -131,6 +141,7 @@ async def serve(options: argparse.Namespace) -> None:
 def compare(options: argparse.Namespace) -> None:
     """Print the medians of each checkout, and their ratios to the first."""
     kind = {"REALISTIC": f"{options.realistic:d}", "ASYNC": f"{options.is_async:d}"}
+    kind["LIMITED"] = f"{options.limited:d}"
     start = partial(
         subprocess.Popen, cwd=Path(__file__).parent, env=os.environ | kind, bufsize=0,
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
@@ -161,6 +172,7 @@ if __name__ == "__main__":
     parser.add_argument("--rounds", type=int, default=11)
     parser.add_argument("--realistic", action="store_true", help="300 loggers, Pydantic, a hook")
     parser.add_argument("--async", action="store_true", dest="is_async", help="an async function")
+    parser.add_argument("--limited", action="store_true", help="under a limit that never binds")
     parser.add_argument("--alone", action="store_true", help="one round trip after another")
     parser.add_argument("--serve", action="store_true", help="a round for each line of input")
     arguments = parser.parse_args()

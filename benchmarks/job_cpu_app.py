@@ -9,6 +9,7 @@ from typing import Any
 from coord.workers import App, Context, Hooks
 
 REALISTIC = os.environ.get("REALISTIC") == "1"
+LIMITS = ("wide",) if os.environ.get("LIMITED") == "1" else ()
 
 
 class Around(Hooks):
@@ -45,7 +46,7 @@ def create(**options: Any) -> tuple[App, Any]:
     """Return the application and its job function, which is async with ASYNC=1."""
     app = App(hooks=[Around()] if REALISTIC else [], **options)
     function: Any = awaited if os.environ.get("ASYNC") == "1" else blocking
-    return app, app.job(function)
+    return app, app.job(limits=LIMITS)(function)
 
 
 app, _ = create()

@@ -64,6 +64,10 @@ class Database:
         self._process = self._spawn(self._command)
         wait_for(self._answers, 60, self._log.read_text)
 
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
     def connect(self) -> Any:
         return connector(self.url)()
 

@@ -4,6 +4,7 @@ from benchmarks.job_systems import small_jobs
 from coord.workers.facade.app import App
 
 app = App()
+argument = int
 
 noop = app.job(name="noop", result_ttl_ms=3_600_000)(small_jobs.noop)
 small_io = app.job(name="small_io", result_ttl_ms=3_600_000)(small_jobs.small_io)

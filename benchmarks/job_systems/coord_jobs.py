@@ -7,12 +7,13 @@ with the first program that needs it, and has every step on its disk.
 import os
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 import coord
 from benchmarks.coord_cluster import CoordCluster
-from benchmarks.cpu_time import children
+from benchmarks.cpu_time import family
 from benchmarks.job_systems.system import WORKERS, Pids
 
 BASE_PORT = 26900
@@ -22,6 +23,7 @@ class CoordJobs:
     """JobSystem over coord."""
 
     name = "coord"
+    module = "benchmarks.job_systems.coord_app"
     options: tuple[str, ...] = ()
     """More of `coord up`'s options."""
 
@@ -32,16 +34,15 @@ class CoordJobs:
     def start(self, folder: Path) -> None:
         """See JobSystem: one worker of four child processes, as one would have for four cores."""
         self.serve(folder)
-        from benchmarks.job_systems import coord_app
-
-        self._app = coord_app.app
+        coord_app = import_module(self.module)
+        self._app, self._argument = coord_app.app, coord_app.argument
         self._jobs: dict[str, Any] = {"noop": coord_app.noop, "small_io": coord_app.small_io}
         self._client = coord.connect()
         with (folder / "worker.log").open("wb") as log:
             self._worker = subprocess.Popen(
                 [
                     *(sys.executable, "-m", "coord.cli", "worker", "start"),
-                    *("-A", "benchmarks.job_systems.coord_app:app", "-c", str(WORKERS)),
+                    *("-A", f"{self.module}:app", "-c", str(WORKERS)),
                 ],
                 stdout=log,
                 stderr=log,
@@ -67,12 +68,12 @@ class CoordJobs:
 
     def enqueue(self, job: str, number: int) -> Any:
         """See JobSystem."""
-        return self._jobs[job].enqueue(number)
+        return self._jobs[job].enqueue(self._argument(number))
 
     def enqueue_bulk(self, job: str, count: int) -> None:
         """See JobSystem."""
         made = self._jobs[job]
-        self._app.enqueue_many(made.call(number) for number in range(count))
+        self._app.enqueue_many(map(made.call, map(self._argument, range(count))))
 
     def result(self, handle: Any) -> object:
         """See JobSystem."""
@@ -90,8 +91,7 @@ class CoordJobs:
     def pids(self) -> Pids:
         """See JobSystem."""
         assert self._worker is not None
-        parent = self._worker.pid
-        return Pids((parent, *children(parent, "")), self.nodes())
+        return Pids(family(self._worker.pid), self.nodes())
 
     def stop(self) -> None:
         """See JobSystem."""
@@ -120,3 +120,10 @@ class EmbeddedJobs(CoordJobs):
     def end_serving(self) -> None:
         """See CoordJobs."""
         subprocess.run([sys.executable, "-m", "coord.cli", "embedded", "stop"], check=True)
+
+
+class RealisticJobs(EmbeddedJobs):
+    """The same with an application of the usual kind."""
+
+    name = "realistic"
+    module = "benchmarks.job_systems.realistic_app"

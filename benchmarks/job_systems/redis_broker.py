@@ -1,4 +1,4 @@
-"""A Redis of the comparison's own: memory only, as fast as it can be made."""
+"""A Redis of the comparison's own."""
 
 import os
 import shutil
@@ -19,6 +19,12 @@ def is_installed() -> bool:
     return shutil.which("redis-server") is not None
 
 
+def version() -> tuple[int, ...]:
+    """Return the major and minor version of the installed server."""
+    output = subprocess.check_output(["redis-server", "--version"], text=True)
+    return tuple(map(int, output.partition("v=")[2].split(".")[:2]))
+
+
 def count_keys(client: Any, pattern: str, wanted: int) -> int:
     """Return how many keys match, exactly once there may be `wanted`; before, only how many are."""
     size = int(client.dbsize())
@@ -28,9 +34,10 @@ def count_keys(client: Any, pattern: str, wanted: int) -> int:
 
 
 class RedisBroker:
-    """One redis-server without persistence: nothing it acknowledges is on disk."""
+    """One redis-server that syncs each write before it answers, or keeps nothing on disk."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_durable: bool = False) -> None:
+        self._append_only = "yes" if is_durable else "no"
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -50,7 +57,8 @@ class RedisBroker:
         self._process = subprocess.Popen(
             [
                 *("redis-server", "--port", str(PORT), "--bind", "127.0.0.1"),
-                *("--save", "", "--appendonly", "no", "--dir", str(folder)),
+                *("--save", "", "--dir", str(folder)),
+                *("--appendonly", self._append_only, "--appendfsync", "always"),
             ],
             stdout=subprocess.DEVNULL,
         )
