@@ -22,11 +22,11 @@ from struct import Struct
 import msgspec
 
 from coord.protocol.model import KeyValue
+from coord.store.archive import Segment
 from coord.store.dedup import WriterState
 from coord.store.leases import LeaseState
 from coord.store.packed.block import PackedBlock
-from coord.store.parts.archive import Segment
-from coord.store.parts.part import Part
+from coord.store.part import Part
 
 VERSION = 1
 MAGIC = b"coordsnp" + bytes((VERSION,))

@@ -30,7 +30,7 @@ from coord.store.blocks import (
     PageParts,
     UndoRows,
 )
-from coord.store.parts.part import PartFile, decoder, encode
+from coord.store.part import PartFile, decoder, encode
 
 _decoder = msgspec.msgpack.Decoder(Block)
 _ORDER = get_args(Block)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from coord.protocol.parts import SnapshotChunk
 from coord.store.packer import PackingSettings
-from coord.store.parts.part import PartWriter
+from coord.store.part import PartWriter
 from coord.store.restore import SnapshotLoader
 
 

@@ -13,7 +13,7 @@ from before the compacted revision counts as "did not exist", unless it was the 
 Reading the past costs one step per later version of each key. For a key that changes very often,
 the search alternates between going back and looking forwards from the requested revision.
 
-Records that are in the archive on disk (parts/archive.py) may be evicted. For all code here, they
+Records that are in the archive on disk (archive.py) may be evicted. For all code here, they
 are then as if compacted.
 """
 

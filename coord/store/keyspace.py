@@ -23,6 +23,7 @@ from typing import Any
 
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause, KeyValue
+from coord.store.archive import Archive, ArchiveCache
 from coord.store.budget import Account
 from coord.store.by_number import KeyOrders
 from coord.store.history import (
@@ -41,7 +42,6 @@ from coord.store.leases import Leases
 from coord.store.meter import no_pause as no_pause  # released here
 from coord.store.order import OrderedKeys
 from coord.store.packed.table import PackedKeys, merged
-from coord.store.parts.archive import Archive, ArchiveCache
 from coord.store.removals import Removals
 from coord.store.scan import FrozenScan, next_bytes
 

@@ -58,11 +58,11 @@ from coord.store.content import content_at
 from coord.store.dedup import INTERNAL_WRITER, LARGE_BYTES, Writer
 from coord.store.edits import delete, put
 from coord.store.footprint import Footprint
+from coord.store.incremental import IncrementalSnapshot
+from coord.store.ledger import Ledger
 from coord.store.lookahead import Lookahead
 from coord.store.meter import no_pause
 from coord.store.packer import Packer, PackingSettings
-from coord.store.parts.incremental import IncrementalSnapshot
-from coord.store.parts.ledger import Ledger
 from coord.store.plain import put_plainly
 from coord.store.reads import answer_get, answer_read, begin_long_read
 from coord.store.rejection import Rejection

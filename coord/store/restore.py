@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import PartReaders
+from coord.store.archive import Archive, Segment
 from coord.store.blocks import (
     PARTS_MAGIC,
     Block,
@@ -31,15 +32,14 @@ from coord.store.dedup import Writers, WriterState
 from coord.store.history import History
 from coord.store.keyspace import Keyspace
 from coord.store.leases import Leases, LeaseState
+from coord.store.ledger import Ledger, SavedPage, block_bytes
 from coord.store.machine import Store
 from coord.store.order import OrderedKeys
 from coord.store.packed.block import LEASE, PackedBlock
 from coord.store.packed.page import page_of, pages_of
 from coord.store.packed.table import PackedKeys
 from coord.store.packer import PackingSettings
-from coord.store.parts.archive import Archive, Segment
-from coord.store.parts.ledger import Ledger, SavedPage, block_bytes
-from coord.store.parts.part import Part, PartFile, PartWriter, bytes_of, decoder
+from coord.store.part import Part, PartFile, PartWriter, bytes_of, decoder
 from coord.store.replay import Replay
 from coord.store.state import State
 

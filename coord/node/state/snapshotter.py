@@ -20,8 +20,8 @@ from coord.protocol.ids import LogIndex
 from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
 from coord.store.blocks import PACKED_MAGIC, PARTS_MAGIC
+from coord.store.incremental import IncrementalSnapshot
 from coord.store.machine import Store
-from coord.store.parts.incremental import IncrementalSnapshot
 from coord.wal.interfaces import SnapshotSaved, Storage
 
 _BACKLOG_BYTES_MAX = 8 * 1024 * 1024  # slices passed to the storage and not yet written

@@ -12,7 +12,7 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.store.meter import Meter
-from coord.store.parts.part import Part, bytes_of
+from coord.store.part import Part, bytes_of
 
 KEYS_MAX = 64  # the bits of `gone`
 PREFIX_BYTES = 16

@@ -16,8 +16,8 @@ from coord.protocol.parts import DamagedPart
 from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, Range
 from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.harness.feed import Feed, load
+from coord.store import ledger
 from coord.store.conversion import as_incremental
-from coord.store.parts import ledger
 from coord.wal.salvage import salvage
 from tests.coord.store.on_disk import OnDisk, meta_of, pack_all, scale_down
 

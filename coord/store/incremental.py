@@ -14,16 +14,16 @@ from msgspec.structs import replace
 from coord.protocol import limits
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import PartReaders, SnapshotChunk, UsedFiles
+from coord.store import archive
+from coord.store.archive import Archive, Chunk, ChunkEncoder, Position, Segment
 from coord.store.blocks import PARTS_MAGIC, Block, HistoryParts, HistorySizes, KeyParts, PageParts
 from coord.store.blockstream import BlockWriter
 from coord.store.footprint import Footprint
 from coord.store.history import Change
+from coord.store.ledger import Ledger, SavedPage, block_bytes
 from coord.store.packed.block import PackedBlock
 from coord.store.packed.page import Page
-from coord.store.parts import archive
-from coord.store.parts.archive import Archive, Chunk, ChunkEncoder, Position, Segment
-from coord.store.parts.ledger import Ledger, SavedPage, block_bytes
-from coord.store.parts.part import Part, PartWriter, encode
+from coord.store.part import Part, PartWriter, encode
 from coord.store.snapshot import Contents
 from coord.store.state import State
 

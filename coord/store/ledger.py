@@ -10,9 +10,9 @@ from collections import Counter
 import attrs
 
 from coord.protocol.parts import PartReaders
+from coord.store import part
 from coord.store.packed.page import Page
-from coord.store.parts import part
-from coord.store.parts.part import Part
+from coord.store.part import Part
 
 SMALL_FILES_MAX = 24  # of more, the smaller half is merged: each takes a file descriptor
 

@@ -26,7 +26,7 @@ from coord.protocol import limits
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.store.history import Change
 from coord.store.meter import Meter
-from coord.store.parts.part import Part, bytes_of
+from coord.store.part import Part, bytes_of
 from coord.store.scan import next_bytes
 
 CHUNK_CHANGES = 64
