@@ -107,8 +107,11 @@ docs: $(VENV)/.docs-stamp build/mermaid/node_modules ## build the site in build/
 docs-serve: docs ## build the site, and serve it at http://127.0.0.1:8000
 	$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site
 
-screenshots: bytecode ## follow the tutorials, and take their pictures of the console; needs Chromium
+screenshots: bytecode ## take the pictures of the console for the README and the docs; needs Chromium
 	$(BIN)/python -m tests.docs.screenshots
+
+gallery: bytecode ## take screenshots of every page of the console in build/gallery; needs Chromium
+	$(BIN)/python -m tests.workers.console.gallery build/gallery
 
 figures: bytecode ## measure and rewrite the figures of the README and docs/performance.md
 	$(INSTALL) --group bench
@@ -134,7 +137,7 @@ test-macos: ## run `make test` under a mask that makes Linux look like macOS
 	$(MACOS) $(MAKE) test
 
 test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
-	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
+	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py on_call.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
 
 test-openapi: bytecode build/schemathesis/bin/st ## check the HTTP API against its description with Schemathesis, which gets OPTIONS
 	$(BIN)/python -m tests.workers.console.v1.conformance build/schemathesis/bin/st $(OPTIONS)
