@@ -309,6 +309,17 @@ def test_a_backfill_is_not_repeated_after_its_end(api):
     assert (runs["backfill"], [each["due"] for each in runs["runs"]]) == (None, dues)
 
 
+def test_a_backfill_is_paused_resumed_and_cancelled(api, queue):
+    path, yearly = f"/schedules/{queue}", {"type": "cron", "line": "0 3 1 1 *"}
+    api(f"/..{path}/set", {"job": "total", "queue": queue, "rule": yearly})
+    assert api(f"{path}/backfill", {"first": "2024-01-01", "last": "2026-01-01"}) == {"total": 3}
+    for action, paused in (("pause", True), ("resume", False)):
+        api(f"{path}/backfill/{action}", {})
+        assert api(f"{path}/runs")["backfill"]["paused"] is paused
+    api(f"{path}/backfill/cancel", {})
+    assert api(f"{path}/runs")["backfill"] is None
+
+
 def test_refusals_of_the_protocol_are_json(api):
     url, headers = f"{api.urls[0]}/jobs", api.headers()
     replies = [
