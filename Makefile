@@ -114,7 +114,7 @@ gallery: bytecode ## take screenshots of every page of the console in build/gall
 	$(BIN)/python -m tests.workers.console.gallery build/gallery
 
 figures: bytecode ## measure and rewrite the figures of the README and docs/performance.md
-	$(INSTALL) --group bench
+	$(INSTALL) --group bench --group bench-jobs
 	$(BIN)/python -m benchmarks.figures
 
 ##@ More tests
@@ -215,8 +215,8 @@ fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), the
 
 ##@ Benchmarks of jobs
 
-bench-jobs: $(VENV)/.stamp ## compare jobs with Celery, Dramatiq and Huey; fails below the required ratios
-	$(INSTALL) --group bench
+bench-jobs: $(VENV)/.stamp ## compare jobs with seven other Python queues; fails below the required ratios
+	$(INSTALL) --group bench --group bench-jobs
 	$(BIN)/python -m benchmarks.compare_jobs
 
 bench-flows: $(VENV)/.stamp ## measure durable functions; with DBOS=python, beside the DBOS of that interpreter
