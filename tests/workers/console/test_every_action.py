@@ -225,7 +225,7 @@ def test_a_pipeline_is_approved_cancelled_and_retried(shop: Served, page: Page) 
 
     page.open(f"{shop.address}/pipelines")
     page.click("td a", "monthly-figures")
-    page.confirm("button", "Approve approved")
+    page.confirm("button", "Approve figures")
     page.wait_for("h1", "done")
     made = shop.do(start)
     page.open(f"{shop.address}/pipelines/{made}")
