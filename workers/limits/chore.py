@@ -14,7 +14,7 @@ import asyncio
 import heapq
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import cache, partial
 
@@ -324,7 +324,7 @@ class _Round:
         places, unchanged = self._term.places, cache(self._unchanged)
         is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
         has_rate = cache(lambda limits: any(map(self._usage.has_rate, limits)))
-        sizes = Counter([(job_id.queue, job.limits) for job_id, _, job in jobs.values()])
+        in_bulk = _fit_for_bulk(jobs.values())
         moves: dict[Ticket, Move] = {}
         for ticket, (job_id, kv, job) in jobs.items():
             queue = job_id.queue
@@ -337,8 +337,7 @@ class _Round:
                 self._backlog.put_back(ticket, chosen[ticket])
                 repairs.append(_under_queue_limit(places, job_id, kv, job))
             elif self._occupy(ticket, chosen[ticket], job.limits):
-                is_bulk = sizes[queue, job.limits] >= BULK_JOBS_MIN and can_admit_many(job, kv)
-                if is_bulk and access.is_open and not has_rate(job.limits):
+                if (queue, job.limits) in in_bulk and access.is_open and not has_rate(job.limits):
                     self._alike.setdefault((queue, job.limits), {})[ticket] = kv
                     continue
                 guards = unchanged(job.limits, queue)
@@ -453,6 +452,15 @@ class _Round:
                 put = ops.put(key(name), encode_bucket(left))
                 moves.append(Move(self._unchanged((name,)), (put,)))
         return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
+
+
+def _fit_for_bulk(
+    jobs: Collection[tuple[JobId, KeyValue, Job]],
+) -> set[tuple[str, tuple[str, ...]]]:
+    """Return queues and limits with many jobs, none of which would overtake as a single step."""
+    sizes = Counter([(job_id.queue, job.limits) for job_id, _, job in jobs])
+    mixed = {(job_id.queue, job.limits) for job_id, kv, job in jobs if not can_admit_many(job, kv)}
+    return {alike for alike, size in sizes.items() if size >= BULK_JOBS_MIN} - mixed
 
 
 def _under_queue_limit(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> Move:

@@ -15,6 +15,7 @@ from coord.protocol.frames import WriteFrame
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Invalid
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs import enqueue
 from coord.workers.jobs.bulk_transitions import admit_many, can_admit_many, can_end_many, end_many
@@ -25,6 +26,9 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import admit_if, end_held
+from coord.workers.limits.chore import AdmissionChore
+from coord.workers.limits.rule import Limit
+from coord.workers.limits.store import LimitStore
 
 PLACES, ID, LATE = KeyLayout(), JobId("mail", "5" + "0" * 20), 9_000_000_000_000
 AT = PLACES.queue("mail")
@@ -69,6 +73,32 @@ async def test_enqueuing_in_bulk_gives_the_same_ids_and_keys(
     in_bulk = await enqueued()
     monkeypatch.setattr(enqueue, "_place_like", lambda *_: None)
     assert await enqueued() == in_bulk
+
+
+@pytest.mark.parametrize("race", ["cancel", "new rule"])
+@in_loop
+async def test_an_admission_in_bulk_yields_to_what_came_first(
+    race: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = JobWorld()
+    jobs, limits = (kind(world.client, PLACES, world.timer) for kind in (JobStore, LimitStore))
+    await limits.set("a", Limit(20))
+    ids = await jobs.enqueue_many([NewJob("q", Job("f", limits=("a",)))] * 30)
+    steward = world.cluster.client()
+    txn = steward.txn
+
+    async def overtaken(compare: Any = (), success: Any = (), failure: Any = ()) -> Any:
+        if expansion_bytes(success):
+            monkeypatch.undo()
+            await (jobs.cancel(ids[0]) if race == "cancel" else limits.set("a", Limit(3)))
+        return await txn(compare, success, failure)
+
+    monkeypatch.setattr(steward, "txn", overtaken)
+    async with at_work(world, AdmissionChore, client=steward):
+        await world.advance(200)
+        admitted = ids[1:21] if race == "cancel" else ids[:3]
+        assert await world.items(world.q.ready) == [each.item for each in admitted]
+        assert await world.items(PLACES.admitted("a")) == admitted
 
 
 class OldNode(InstantNode):

@@ -8,6 +8,7 @@ import time
 import traceback
 from collections.abc import Callable, MutableMapping
 from typing import Any, NoReturn
+from unittest import mock
 
 import structlog
 
@@ -35,7 +36,9 @@ from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.pipelines import read_pipelines
 from coord.simulation.jobs.schedule_rules import check_books
 from coord.simulation.recipes.hold_checks import Told
+from coord.workers.limits import chore
 from coord.workers.schedules.schedule import Overlap
+from coord.workers.worker import committer
 
 _QUIET_MS = 1_000  # without a change; then all may be at rest
 _PATIENCE_MS = 10_000  # without a change; then what waits without a reason is stuck
@@ -57,7 +60,11 @@ def run_seed(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
         logger_factory=structlog.ReturnLoggerFactory(),
     )
     try:
-        run.play()
+        with contextlib.ExitStack() as patches:
+            if seed % 2:  # a run has too few jobs to reach the usual thresholds of bulk steps often
+                patches.enter_context(mock.patch.object(committer, "ROWS_MIN", 1))
+                patches.enter_context(mock.patch.object(chore, "BULK_JOBS_MIN", 1))
+            run.play()
     except Violation as violation:
         failure = f"Violation: {violation}"
     except (Exception, asyncio.CancelledError):  # noqa: BLE001 - it has ended a process: a finding
