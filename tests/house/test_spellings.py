@@ -32,7 +32,7 @@ def callables(owner: Any) -> Iterator[Any]:
             yield from callables(found)
             if not MADE_BY_COORD.fullmatch(found.__name__):
                 yield found
-        elif inspect.isroutine(found):
+        elif inspect.isroutine(found) and callable(found):  # not a cached property
             yield found
 
 

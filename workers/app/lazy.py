@@ -1,22 +1,17 @@
 """Attributes that are created on first use, so that a job pays only for what it uses."""
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from functools import cached_property
+from typing import TYPE_CHECKING, TypeVar
 
-if TYPE_CHECKING:
-    from functools import cached_property
+T = TypeVar("T")
 
-    lazy = cached_property
-else:
 
-    class lazy:
-        """Like `cached_property`, but threads that race all get the same value, without a lock."""
+class lazy(cached_property[T]):
+    """A `cached_property` that gives threads which race the same value, without a lock."""
 
-        def __init__(self, create: Callable[[Any], Any]) -> None:
-            self._create = create
-            self.__doc__ = create.__doc__
+    if not TYPE_CHECKING:
 
-        def __get__(self, instance: object, owner: type | None = None) -> Any:
+        def __get__(self, instance: object, owner: type | None = None) -> object:
             if instance is None:
                 return self
-            return vars(instance).setdefault(self._create.__name__, self._create(instance))
+            return vars(instance).setdefault(self.attrname, self.func(instance))

@@ -108,7 +108,7 @@ def plain_form(found: Any, to_plain: Callable[[object], object]) -> object:
 
     This is not what it dumps: serializers may leave out or hide what the job needs.
     """
-    kind = type(found)
+    kind: Any = type(found)
     if not hasattr(kind, "model_validate"):
         is_secret = hasattr(found, "get_secret_value")
         return to_plain(found.get_secret_value()) if is_secret else str(found)
