@@ -197,9 +197,8 @@ class JobContext:
     """
 
     pipe: Pipe | None = None
-    is_called_off = is_overdue = _has_reported = _is_closed = False
+    is_called_off = is_overdue = False
     cancel_reason = ""
-    deadline_unix_ms = _spawned_bytes = 0
     no_retry_for: tuple[type[BaseException], ...] = ()
 
     def __init__(
@@ -210,6 +209,7 @@ class JobContext:
         self.queue = run.id.partition(":")[0]
         self.attempt = run.attempt
         self.tags = job.tags
+        self.deadline_unix_ms = 0
         if job.hard_limit_ms or job.total_limit_ms:
             self.deadline_unix_ms = _deadline_unix_ms(job, time.time_ns() // 1_000_000)
         self.position = run.position or job.position
@@ -217,6 +217,8 @@ class JobContext:
         self._run = run.run
         self._send = send
         self.spawned: list[Spawned] = []
+        self._spawned_bytes = 0
+        self._has_reported = self._is_closed = False
         self.job = job
 
     @lazy
@@ -658,7 +660,7 @@ class Execution:
         self.tail.close()
 
     def _took_us(self) -> int:
-        return round(1e6 * (time.perf_counter() - self.started_s))
+        return math.ceil(1e6 * (time.perf_counter() - self.started_s))
 
     def _rss_bytes(self) -> int:
         return rss_bytes() if self.tell_rss else 0
@@ -743,7 +745,8 @@ class _TooLarge(BadResult):
 def _encode_or_paginate(result: object, job: Job) -> tuple[bytes, bytes, tuple[Page, ...]]:
     """Return a result like `encode_result`, or the pages of a large list in a pipeline."""
     try:
-        return *encode_result(result), ()
+        as_json, as_msgpack = encode_result(result)
+        return as_json, as_msgpack, ()
     except _TooLarge as error:
         if not (job.is_staged and isinstance(error.plain, list | tuple)):
             raise

@@ -15,6 +15,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from operator import attrgetter
 from types import FrameType
 from typing import Any, NoReturn
 
@@ -35,6 +36,8 @@ _SIGNALS = sorted(signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP} - _U
 _handler_of: Callable[[int], Any] = importlib.import_module("_signal").getsignal
 # Likewise. All of this is checked after every job.
 _locale: Callable[[int], str] = importlib.import_module("_locale").setlocale
+# Python's own dictionary of the environment; copying it for each job would be slow.
+_environment: Callable[[object], dict[bytes, bytes]] = attrgetter("environ._data")
 _HANDLERS: dict[signal.Signals, Callable[[int, FrameType | None], object] | signal.Handlers] = {
     signal.SIGINT: signal.default_int_handler,
     signal.SIGTERM: signal.SIG_DFL,
@@ -51,7 +54,7 @@ class ProcessState:
         self._folder_fd = os.open(".", getattr(os, "O_PATH", os.O_RDONLY))
         self._umask = os.umask(0)
         os.umask(self._umask)
-        self._environment = _environment().copy()
+        self._environment = _environment(os).copy()
         self._locale = locale.setlocale(locale.LC_ALL)
         self._handlers = list(map(_handler_of, _SIGNALS))
         self._parts: tuple[Callable[[], None], ...] = (
@@ -79,7 +82,7 @@ class ProcessState:
         os.umask(self._umask)
 
     def _restore_environment(self) -> None:
-        if (found := _environment()) != self._environment:
+        if (found := _environment(os)) != self._environment:
             for name in found.keys() - self._environment.keys():
                 del os.environb[name]
             for name, value in self._environment.items():
@@ -87,12 +90,6 @@ class ProcessState:
             time.tzset()
         if _locale(locale.LC_ALL) != self._locale:
             locale.setlocale(locale.LC_ALL, self._locale)
-
-
-def _environment() -> dict[bytes, bytes]:
-    """Return Python's own dictionary of the environment; copying it for each job would be slow."""
-    found: dict[bytes, bytes] = vars(os.environ)["_data"]
-    return found
 
 
 def reset_signals_in_forks() -> None:

@@ -93,7 +93,7 @@ def _under(name: str) -> Any:
     return field(init=False, eq=False, repr=False, default=made)
 
 
-@frozen
+@frozen(cache_hash=True)
 class QueueKeys:
     """The keys and prefixes of one queue."""
 
@@ -156,8 +156,8 @@ class QueueKeys:
 
 
 @lru_cache(maxsize=1024)  # used in every step of every job
-def _queue_places(prefix: bytes) -> QueueKeys:
-    return QueueKeys(prefix)
+def _queue_places(space: bytes, name: str) -> QueueKeys:
+    return QueueKeys(KeyLayout(space).queues + name.encode() + b"/")
 
 
 @frozen
@@ -168,7 +168,7 @@ class KeyLayout:
 
     def queue(self, name: str) -> QueueKeys:
         """Return the keys of one queue."""
-        return _queue_places(self.queues + name.encode() + b"/")
+        return _queue_places(self.space, name)
 
     @property
     def queues(self) -> bytes:

@@ -444,13 +444,16 @@ class ChildPool:
             yield from repeat(ready[0], free) if ready else ()
             return
         own_depth = 1 if self._expires_soon(job) else self._depth(job.name)
+        for child in ready:
+            if not child.assigned:
+                if free <= 0 or self._limit_reached(child):
+                    return
+                free, depths[child] = free - 1, own_depth
+                yield child
         loads = sorted((len(child.assigned), at, child) for at, child in enumerate(ready))
         while loads:
             load, at, child = loads[0]
-            if not load:
-                free -= 1
-                depths[child] = own_depth if free >= 0 else 0
-            elif child not in depths:
+            if child not in depths:
                 names = {held.job.name for held in child.assigned.values()}
                 depth = min(own_depth, *map(self._depth, names))
                 # It is refilled only when it is half empty, which needs fewer messages.
