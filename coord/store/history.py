@@ -82,13 +82,6 @@ def tombstone(key: bytes, revision: int) -> KeyValue:
     return KeyValue(key, b"", 0, revision, 0)
 
 
-def _starts_among(changes: list[Changed], starts: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """Leave out prefixes beyond the keys of these changes: each prefix costs every key a test."""
-    keys = [each.kv.key for each in changes if type(each) is Change] or [b""]
-    least, greatest = min(keys), max(keys)
-    return tuple([start for start in starts if least[: len(start)] <= start <= greatest])
-
-
 def key_of(changed: Changed) -> bytes:
     """Return the key of a change."""
     if isinstance(changed, Change):  # the usual kind first: a check that fails takes longer
@@ -411,8 +404,6 @@ class History:
         if type(entry) is Record:
             changes: Iterable[Changed] = entry.each()
             if starts is not None:
-                if len(entry.changes) > len(starts):
-                    starts = _starts_among(entry.changes, starts)
                 changes = [
                     each
                     for each in changes
