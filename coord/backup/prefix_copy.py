@@ -1,22 +1,37 @@
-"""Writes the keys of a prefix from a snapshot into a running cluster, as new writes."""
+"""Writes the keys of a prefix from a snapshot into a running cluster, as new writes.
 
-from collections import defaultdict
+Keys are written in the order of their revisions, and those of one revision together. Programs
+compare revisions: to order signals and waiters, and to tell that an index entry belongs to a job.
+"""
+
+import re
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 
 import attrs
 
 from coord.auth.places import is_system
 from coord.client import ops
 from coord.client.blocking import Client
-from coord.errors import ErrorCode, Refused
+from coord.errors import ErrorCode, NotDone, Refused
 from coord.protocol import backup_position
 from coord.protocol.limits import KIB
-from coord.protocol.requests import Compare, Put, Txn, TxnReply
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, Txn, TxnReply
 from coord.store.blocks import KeyRows, OriginRows, UndoRows
 from coord.store.blockstream import BlockReader
+from coord.workers.jobs.keys import KeyLayout
 
-_TXN_KEYS = 128
+_PAGE_KEYS = 1_000
+_TXN_KEYS = 256
 _TXN_BYTES = 256 * KIB  # and one more key, which must still fit into a request
+_JOB_KEY = re.compile(
+    rb"(?P<queue>(?P<space>.*)queue/[^/]+/)(?:ready|later|parked|done|dead|held/.+)/"
+    rb"(?P<item>[0-9a-f]{21})"
+)
+
+_Saved = dict[bytes, KeyValue]
+"""By the name to write; for a claimed key, that is the one it was claimed from."""
 
 
 @attrs.define
@@ -28,12 +43,9 @@ class Copied:
     """Left as they are in the cluster."""
     expired: int = 0
     """Left out, because their lease has ended."""
-
-
-@attrs.frozen
-class _Write:
-    put: Put
-    conditions: tuple[Compare, ...]
+    moved: int = 0
+    """Left out, because they are jobs that the cluster has in another state."""
+    deleted: int = 0
 
 
 def copy_prefix(
@@ -42,76 +54,167 @@ def copy_prefix(
     prefix: bytes,
     *,
     overwrite: bool,
+    rewind: bool,
     dry_run: bool,
-    with_leases: bool,
+    is_same_cluster: bool,
 ) -> Copied:
-    """Write the keys that begin with `prefix` and are missing; with `overwrite`, all of them.
+    """Write the keys that begin with `prefix` and are missing.
 
     A claim cannot be recreated, so a claimed key counts under the name it was claimed from, unless
     it is still claimed. Users and roles are left out. The keys go in many transactions: after an
     error, some are written, and the call can be repeated.
 
-    Without `with_leases`, all leases count as ended: in another cluster their ids mean others.
+    Args:
+        snapshot: its chunks.
+        client: of the cluster to write to.
+        prefix: of the keys.
+        overwrite: also write the keys that have changed.
+        rewind: do that, and delete the keys that the snapshot does not have.
+        dry_run: only count.
+        is_same_cluster: if not, all leases count as ended and all keys as changed.
+
+    Raises:
+        NotDone: the copy would leave jobs inconsistent; nothing was written.
     """
-    copied = Copied()
-    for lease, writes in _writes_by_lease(snapshot, prefix, overwrite):
-        if lease and (not with_leases or client.time_to_live(lease).remaining_ms < 0):
-            copied.expired += len(writes)
-            continue
-        for some in _transactions(writes):
-            steps = [Txn(each.conditions, () if dry_run else (each.put,)) for each in some]
-            try:
-                replies = client.txn(success=steps).replies
-            except Refused as error:
-                if error.code is not ErrorCode.LEASE_NOT_FOUND:
-                    raise
-                copied.expired += len(some)
-                continue
-            written = sum(isinstance(reply, TxnReply) and reply.succeeded for reply in replies)
-            copied.written += written
-            copied.existing += len(some) - written
+    saved, copied = _saved_keys(snapshot, prefix), Copied()
+    if not saved:  # a mistyped prefix or time must delete nothing
+        return copied
+    live = dict(_live_revisions(client, prefix))
+    if rewind:
+        _check_job_spaces(client, prefix, [*saved, *live], dry_run)
+    else:
+        for key in _moved_jobs(client, prefix, saved):
+            del saved[key]
+            copied.moved += 1
+    copied.expired = _drop_expired(client if is_same_cluster else None, saved)
+    if rewind:
+        newer = sorted(live.keys() - saved.keys() - {kv.key for kv in saved.values()})
+        copied.deleted = len(newer)
+        for at in range(0, 0 if dry_run else len(newer), _TXN_KEYS):
+            client.txn(success=[ops.delete(key) for key in newer[at : at + _TXN_KEYS]])
+    replaces = overwrite or rewind
+    for some in _transactions(saved):
+        is_unchanged = all(live.get(kv.key) == kv.mod_revision for kv in some.values())
+        if (is_unchanged and is_same_cluster) if replaces else some.keys() <= live.keys():
+            copied.existing += len(some)
+        else:
+            _write(client, some, copied, replaces=replaces, dry_run=dry_run)
     return copied
 
 
-def _writes_by_lease(
-    snapshot: Iterable[bytes], prefix: bytes, overwrite: bool
-) -> Iterator[tuple[int, list[_Write]]]:
+def _is_internal(key: bytes) -> bool:
+    return is_system(key) or key.startswith(backup_position.PREFIX)
+
+
+def _saved_keys(snapshot: Iterable[bytes], prefix: bytes) -> _Saved:
     reader = BlockReader()
     origins: dict[bytes, bytes] = {}
-    claimed: list[_Write] = []
+    saved: _Saved = {}
     for block in (block for piece in snapshot for block in reader.feed(piece)):
         if isinstance(block, UndoRows):
             break
         if isinstance(block, OriginRows):
             origins.update(block.rows)
-        by_lease = defaultdict(list)
         for kv in block.rows if isinstance(block, KeyRows) else ():
             key = origins.get(kv.key, kv.key)
-            is_internal = is_system(key) or key.startswith(backup_position.PREFIX)
-            if is_internal or not key.startswith(prefix):
+            # A key that was written under the old name of a claimed one is newer.
+            is_newest = key == kv.key or key not in saved
+            if is_newest and key.startswith(prefix) and not _is_internal(key):
+                saved[key] = kv
+    return saved
+
+
+def _live_revisions(client: Client, prefix: bytes) -> Iterator[tuple[bytes, int]]:
+    start, end = ops.key_range(prefix, None, prefix=True, from_key=False)
+    while True:
+        page = client.get(start, range_end=end, limit=_PAGE_KEYS, keys_only=True)
+        yield from ((kv.key, kv.mod_revision) for kv in page.kvs if not _is_internal(kv.key))
+        if not page.more:
+            return
+        start = ops.key_after(page.kvs[-1].key)
+
+
+def _jobs(keys: Iterable[bytes]) -> Iterator[re.Match[bytes]]:
+    return filter(None, map(_JOB_KEY.fullmatch, keys))
+
+
+def _moved_jobs(client: Client, prefix: bytes, saved: _Saved) -> list[bytes]:
+    """Return the saved jobs that have another state now, if they can simply be left out."""
+    keys = {job.group("queue", "item"): job.string for job in _jobs(saved)}
+    moved = set()
+    for queue in sorted({queue for queue, _ in keys}):
+        for job in _jobs(key for key, _ in _live_revisions(client, queue)):
+            key = keys.get(job.group("queue", "item"))
+            if key is None or job.string in (key, saved[key].key):
                 continue
-            if kv.key in origins:
-                claimed.append(_Write(Put(key, kv.value), (_missing(key), _missing(kv.key))))
-            else:
-                conditions = () if overwrite else (_missing(key),)
-                by_lease[kv.lease].append(_Write(Put(key, kv.value, kv.lease), conditions))
-        yield from by_lease.items()
-    yield 0, claimed  # last: a key that was written under the old name meanwhile is newer
+            if not prefix.startswith(queue):  # its indexes and its journal would come back
+                raise NotDone(
+                    f"nothing was copied, because jobs would be in two states: {_text(key)} is now "
+                    f"{_text(job.string)}. To set all jobs back to that point and delete newer "
+                    f"ones, stop the workers and use --prefix {_text(job['space'])} --rewind"
+                )
+            moved.add(key)
+    return sorted(moved)
 
 
-def _missing(key: bytes) -> Compare:
-    return ops.created(key, "==", 0)
+def _check_job_spaces(client: Client, prefix: bytes, keys: Iterable[bytes], dry_run: bool) -> None:
+    """Refuse to rewind a part of a job space, or one that workers are changing."""
+    for space in {job["space"] for job in _jobs(keys)}:
+        if not space.startswith(prefix):
+            raise NotDone(f"jobs have keys outside their queue; rewind --prefix {_text(space)}")
+        worker = next(_live_revisions(client, KeyLayout(space).workers), None)
+        if worker is not None and not dry_run:
+            raise NotDone(f"stop all workers before --rewind; {_text(worker[0])} is running")
 
 
-def _transactions(writes: list[_Write]) -> Iterator[list[_Write]]:
-    some: dict[bytes, _Write] = {}
-    size_bytes = 0
-    for write in writes:
-        if len(some) == _TXN_KEYS or size_bytes >= _TXN_BYTES or write.put.key in some:
-            yield list(some.values())
-            some, size_bytes = {}, 0
-        some[write.put.key] = write
-        size_bytes += len(write.put.key) + len(write.put.value)
-        size_bytes += sum(len(each.key) for each in write.conditions)
-    if some:
-        yield list(some.values())
+def _text(key: bytes) -> str:
+    return repr(key.decode(errors="replace"))
+
+
+def _drop_expired(client: Client | None, saved: _Saved) -> int:
+    """Remove and count the keys whose lease has ended; without a client, all with a lease."""
+    leases = {key: kv.lease for key, kv in saved.items() if kv.lease and key == kv.key}
+    ended = {
+        lease
+        for lease in set(leases.values())
+        if client is None or client.time_to_live(lease).remaining_ms < 0
+    }
+    return len([saved.pop(key) for key, lease in leases.items() if lease in ended])
+
+
+def _transactions(saved: _Saved) -> Iterator[_Saved]:
+    def revision(key: bytes) -> int:
+        return saved[key].mod_revision
+
+    for _, keys in groupby(sorted(saved, key=revision), revision):
+        some: _Saved = {}
+        size_bytes = 0
+        for key in keys:
+            if len(some) == _TXN_KEYS or size_bytes >= _TXN_BYTES:
+                yield some
+                some, size_bytes = {}, 0
+            kv = some[key] = saved[key]
+            size_bytes += 2 * len(key) + len(kv.key) + len(kv.value)
+        yield some
+
+
+def _write(client: Client, some: _Saved, copied: Copied, *, replaces: bool, dry_run: bool) -> None:
+    def step(key: bytes, kv: KeyValue) -> Txn:
+        is_claimed = key != kv.key
+        absent = ([] if replaces else [key]) + ([kv.key] if is_claimed else [])
+        put = Put(key, kv.value) if is_claimed else Put(key, kv.value, kv.lease)
+        return Txn(tuple(map(ops.missing, absent)), () if dry_run else (put,))
+
+    while some:
+        try:
+            replies = client.txn(success=[step(*each) for each in some.items()]).replies
+        except Refused as error:
+            expired = _drop_expired(client, some) if error.code is ErrorCode.LEASE_NOT_FOUND else 0
+            if not expired:
+                raise
+            copied.expired += expired
+        else:
+            written = sum(isinstance(reply, TxnReply) and reply.succeeded for reply in replies)
+            copied.written += written
+            copied.existing += len(some) - written
+            return

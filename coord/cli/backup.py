@@ -151,6 +151,9 @@ def verify(
 @point_options
 @click.option("--overwrite", is_flag=True, help="Also replace keys that exist in the cluster.")
 @click.option(
+    "--rewind", is_flag=True, help="Also replace keys, and delete those created after the point."
+)
+@click.option(
     "--other-cluster",
     is_flag=True,
     help="Allow a cluster that is not in the backup. Keys with a lease are then left out.",
@@ -166,6 +169,7 @@ def copy(
     revision: int | None,
     encryption_key_file: Path | None,
     overwrite: bool,
+    rewind: bool,
     other_cluster: bool,
     dry_run: bool,
     form: Format,
@@ -173,12 +177,14 @@ def copy(
     """Copy the missing keys of a prefix from PLACE into the running cluster.
 
     To undo a delete, choose a point before it with --until or --revision. The keys get new
-    revisions, and none is deleted. An interrupted copy can be repeated.
+    revisions, and only --rewind deletes any. An interrupted copy can be repeated.
 
     \b
     Example:
         coord backup copy backups --prefix config/ --dry-run
     """
+    if rewind and until is None and revision is None:
+        raise click.UsageError("--rewind needs --until or --revision")
     archive = open_archive(place, encryption_key_file)
     is_known = client.status().cluster in {span.end.cluster for span in replay.list_spans(archive)}
     if not (is_known or other_cluster):
@@ -189,7 +195,13 @@ def copy(
     point = restore_point(archive, until, revision)
     snapshot = point.store.snapshot()
     copied = copy_prefix(
-        snapshot, client, prefix, overwrite=overwrite, dry_run=dry_run, with_leases=is_known
+        snapshot,
+        client,
+        prefix,
+        overwrite=overwrite,
+        rewind=rewind,
+        dry_run=dry_run,
+        is_same_cluster=is_known,
     )
     if not any(attrs.astuple(copied)):
         raise coord.NotDone(
@@ -200,6 +212,10 @@ def copy(
         f"{point_text(point)}: {copied.written} keys {'to copy' if dry_run else 'copied'}, "
         f"{copied.existing} exist already, {copied.expired} left out because their lease has ended"
     )
+    if copied.moved:
+        text += f", {copied.moved} jobs left out because they have another state now (see --rewind)"
+    if rewind:
+        text += f", {copied.deleted} newer keys {'to delete' if dry_run else 'deleted'}"
     _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
 
 

@@ -15,6 +15,7 @@ from coord.backup.catalog import Kind, time_text
 from coord.backup.follower import Follower
 from coord.cli.connection import Connector
 from coord.cli.main import main
+from coord.client import ops
 from coord.diagnostics.cluster_facts import ClusterFacts
 from coord.diagnostics.cluster_findings import cluster_findings
 from coord.diagnostics.members import Member
@@ -59,6 +60,9 @@ class Cluster:
 
     def put(self, key, value=b""):
         return self.write(op.Put(key, value))
+
+    def get(self, key, **options):
+        return self.read(ops.get(key, **options))
 
     def txn(self, success):
         return self.write(op.Txn((), tuple(success)))
@@ -315,6 +319,10 @@ def test_copy_brings_back_what_is_missing(cluster, archive):
     assert get(b"other") is get(b"key/taken/000") is None
     counts("--overwrite")
     assert get(b"key/0").value == b"secret"
+    cluster.put(b"key/newer")
+    for options, is_kept in ((["--dry-run"], True), ([], False)):
+        counts("--rewind", *options)
+        assert (get(b"key/newer") is not None) == is_kept
     assert "no key with this prefix" in cluster.command(*copy, "--prefix=kye/").stderr
 
 
@@ -336,6 +344,7 @@ def test_a_copy_into_another_cluster_is_confirmed_and_uses_no_lease(cluster, arc
         ("verify backup --until=9999-12-31T23:59-05:00", "too far"),
         ("verify backup --until=2026-01-01 --revision=2", "not both"),
         (f"verify backup --encryption-key-file={IDENTITY_NAME}", "must be 32 bytes"),
+        ("copy backup --prefix=key/ --rewind", "needs --until"),
         ("status bakcup", "not a folder"),
     ],
 )

@@ -1,0 +1,90 @@
+"""A copy out of a snapshot keeps jobs and the order of revisions consistent."""
+
+from typing import Any
+
+import pytest
+
+from coord.backup.prefix_copy import copy_prefix
+from coord.client import ops
+from coord.errors import NotDone
+from coord.protocol.requests import LeaseTimeToLive
+from coord.testing.local import LocalCluster, in_loop
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.store import JobStore
+
+
+class Cluster(LocalCluster):
+    """A store with the blocking calls that a copy makes."""
+
+    def get(self, key, **options):
+        return self.store.read(ops.get(key, **options))
+
+    def txn(self, success):
+        return self.write(ops.txn(success=success))
+
+    def time_to_live(self, lease):
+        return self.store.read(LeaseTimeToLive(lease))
+
+    def values(self):
+        return {kv.key: kv.value for kv in self.get(b"", prefix=True).kvs}
+
+    def copy(self: Any, snapshot, prefix=b"coord/", rewind=False):
+        options = {"overwrite": False, "dry_run": False, "is_same_cluster": True}
+        return copy_prefix(snapshot, self, prefix, rewind=rewind, **options)
+
+
+async def one_of_two_cancelled():
+    cluster = Cluster()
+    jobs = JobStore(cluster.client())
+    first, _ = [await jobs.enqueue("mail", Job("f", limits=("provider",))) for _ in range(2)]
+    snapshot, before = list(cluster.store.snapshot()), cluster.values()
+    await jobs.cancel(first)
+    return cluster, snapshot, before
+
+
+@in_loop
+async def test_a_rewind_leaves_no_trace_of_a_cancel_and_touches_nothing_else():
+    cluster, snapshot, before = await one_of_two_cancelled()
+    cluster.write(ops.put("other", "kept"))
+    copied = cluster.copy(snapshot, rewind=True)
+    assert cluster.values() == before | {b"other": b"kept"}
+    assert copied.written == copied.existing == len(before) // 2
+
+
+@pytest.mark.parametrize(
+    ("prefix", "rewind", "cause"),
+    [
+        (b"coord/", False, "two states"),
+        (b"coord/queue/mail/", True, "outside their queue"),
+        (b"", True, "stop all workers"),
+    ],
+)
+@in_loop
+async def test_a_copy_that_would_mix_two_times_is_refused(prefix, rewind, cause):
+    cluster, snapshot, _ = await one_of_two_cancelled()
+    cluster.write(ops.put("coord/worker/w1"))
+    revision = cluster.store.revision
+    with pytest.raises(NotDone, match=cause):
+        cluster.copy(snapshot, prefix, rewind)
+    assert cluster.store.revision == revision
+
+
+@in_loop
+async def test_a_deleted_queue_returns_without_the_jobs_that_have_ended():
+    cluster, snapshot, _ = await one_of_two_cancelled()
+    before, parked = cluster.values(), b"coord/queue/mail/parked/"
+    cluster.write(ops.delete(parked, prefix=True))
+    copied = cluster.copy(snapshot, parked)
+    assert (copied.written, copied.moved, cluster.values()) == (1, 1, before)
+
+
+@pytest.mark.parametrize(("deleted", "rewind"), [("abcd", False), ("abc", True)])
+def test_revisions_keep_their_order_and_equality(deleted, rewind):
+    cluster = Cluster()
+    for keys in ("c", "ad", "b"):
+        cluster.txn([ops.put(key) for key in keys])
+    snapshot = list(cluster.store.snapshot())
+    cluster.txn([ops.delete(key) for key in deleted])
+    cluster.copy(snapshot, b"", rewind)
+    a, b, c, d = (kv.mod_revision for kv in cluster.get(b"", prefix=True).kvs)
+    assert c < a == d < b
