@@ -1,8 +1,9 @@
 """Keeps entries on disk that leave the log before a continuous backup has saved them.
 
 A file CLUSTER-FIRST-LAST has a CRC-32 (4 bytes, little-endian), then the entries (items.py).
-The member itself never needs them, so nothing is synced, and no failure ends the member: the backup
-asks the other members, and otherwise reports a gap.
+It gets that name only when it is durable: after a crash, a name counts as proof of its entries.
+The member itself never needs them, so no failure ends it: the backup asks the other members, and
+otherwise reports a gap.
 """
 
 import re
@@ -14,11 +15,13 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 from coord.errors import Corruption
+from coord.process.file_sync import sync_data
 from coord.protocol import limits
 from coord.raft.messages import Entry
 from coord.wal.items import decode_items, encode_entry_head
 
 SPOOL_NAME = "backup-spool"
+_DRAFT_NAME = "draft"
 _QUEUED_MAX = 16
 _FREE_PARTS = 4  # it takes at most one such part of the space that is still free
 
@@ -88,6 +91,7 @@ class Spool:
         return self._folder / f"{self._cluster:x}-{span[0]}-{span[1]}"
 
     def _scan(self) -> None:
+        (self._folder / _DRAFT_NAME).unlink(missing_ok=True)
         for path in self._folder.glob("*"):
             if match := re.fullmatch(rf"{self._cluster:x}-(\d+)-(\d+)", path.name):
                 self._sizes[int(match[1]), int(match[2])] = path.stat().st_size
@@ -103,8 +107,13 @@ class Spool:
             raise OSError(f"{self._folder} is full, so the backup may get a gap")
         self._folder.mkdir(mode=0o700, exist_ok=True)
         span = (entries[0].index, entries[-1].index)
-        self._sizes[span] = len(data)  # first, so that a partial file is trimmed too
-        self._path(span).write_bytes(data)
+        draft = self._folder / _DRAFT_NAME
+        with draft.open("wb") as file:
+            file.write(data)
+            file.flush()
+            sync_data(file.fileno())
+        draft.replace(self._path(span))
+        self._sizes[span] = len(data)
 
     def _trim(self, saved_index: int) -> None:
         for span in [span for span in self._sizes if span[1] <= saved_index]:

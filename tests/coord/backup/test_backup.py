@@ -206,6 +206,18 @@ def test_entries_that_no_member_has_are_a_named_gap(archive, tmp_path, fault):
         replay.restore(archive, until_unix_ms=deleted_ms - 1)
 
 
+def test_entries_whose_spooling_was_interrupted_do_not_count_after_a_restart(tmp_path, monkeypatch):
+    def fail(_):
+        raise OSError("power lost")
+
+    monkeypatch.setattr("coord.wal.spool.sync_data", fail)
+    spool = Spool(tmp_path, 1, lambda why: None)
+    spool.add(Cluster().lone.node.core.entries(1, 1, limits.MIB))
+    spool.close()
+    assert (spool.last_index, Spool(tmp_path, 1, pytest.fail).last_index) == (1, 0)
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_a_missing_object_is_refused_and_fetched_again(cluster, archive):
     before, lost, after = objects(archive, Kind.LOG)
     archive.delete([lost])
