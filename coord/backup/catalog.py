@@ -69,8 +69,8 @@ def parse_name(text: str) -> ObjectName | None:
 
 
 def time_text(unix_ms: int) -> str:
-    """Return a time as `--until` takes it."""
-    return (EPOCH + timedelta(milliseconds=unix_ms)).isoformat(timespec="milliseconds")
+    """Return a time as `--until` takes it, in the local zone."""
+    return (EPOCH + timedelta(milliseconds=unix_ms)).astimezone().isoformat(timespec="milliseconds")
 
 
 @attrs.define

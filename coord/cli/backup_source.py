@@ -1,8 +1,9 @@
 """The options that open a continuous backup and choose a point in it."""
 
 import os
+import re
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -84,10 +85,24 @@ def restore_point(archive: "Archive", until: str | None, revision: int | None) -
         return restore(archive, revision=revision)
     if revision is not None:
         raise click.UsageError("give --until or --revision, not both")
-    since_epoch = moment(until, "--until") - EPOCH
+    since_epoch = _time_of(until) - EPOCH
     if not 0 <= since_epoch.days < _DAYS_MAX:
         raise click.UsageError(f"--until {until!r}: too far from now")
     return restore(archive, until_unix_ms=since_epoch // timedelta(milliseconds=1))
+
+
+def _time_of(until: str) -> datetime:
+    text = until.strip()
+    if re.match(r"\d\d?:", text):
+        hour, rest = text.split(":", 1)
+        text = f"{datetime.now().astimezone().date()}T{hour:0>2}:{rest}"
+    found, typed = moment(text, "--until"), datetime.fromisoformat(text)
+    if typed.tzinfo is None and (other := typed.replace(fold=1).astimezone()) != found:
+        raise click.UsageError(
+            f"--until {until!r}: the clocks change then; write {found.isoformat()} or "
+            f"{other.isoformat()}"
+        )
+    return found
 
 
 def point_text(point: "Restored") -> str:

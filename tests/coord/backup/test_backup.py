@@ -3,6 +3,7 @@
 import contextlib
 import json
 import random
+import time
 from pathlib import Path
 from typing import Any
 
@@ -366,6 +367,23 @@ def test_mistakes_are_named(cluster, tmp_path, monkeypatch, line, cause):
     result = cluster.command("backup", *line.split())
     assert result.exit_code == 2
     assert cause in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("until", "printed"),
+    [
+        ("2023-11-14 23:13:22", "revision 3 (2023-11-14T23:13:22.000+01:00)"),
+        ("9:05", "T09:05:00.000+0"),
+        ("2023-10-29 02:30", "T02:30:00+02:00 or 2023-10-29T02:30:00+01:00"),
+    ],
+)
+def test_times_are_read_and_printed_as_local(cluster, archive, request, until, printed):
+    request.addfinalizer(time.tzset)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        result = cluster.command("backup", "verify", archive.place, "--until", until)
+    assert printed in result.output
 
 
 def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
