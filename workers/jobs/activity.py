@@ -131,7 +131,7 @@ class ActivityLog:
                 end = kv.key
             has_more, limit = reply.more, PAGE_RECORDS
 
-    async def _write(self, record: Activity, source: Source) -> None:
+    async def _write(self, record: Activity, source: Source, *, may_retry: bool = True) -> None:
         try:
             record.user, record.source = await user_of(self._client), source
             record.by = record.by or record.user or this_person()
@@ -142,7 +142,9 @@ class ActivityLog:
             await self._client.txn(success=[put])
         except CoordError as error:
             self._leases.forget()
-            if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller may write nothing else
+            if error.code is ErrorCode.LEASE_NOT_FOUND and may_retry:  # as after a restore
+                await self._write(record, source, may_retry=False)
+            elif error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller may not write here
                 log.warning("done, but not recorded", action=record.action, error=str(error))
 
 

@@ -48,3 +48,13 @@ async def test_like_changes_of_a_person_are_one_record_even_if_the_last_fails():
     ((_, record),) = [each async for each in store.activity.newest()]
     assert (record.source, record.count, record.names) == ("command", 30, ids[:20])
     assert record.has(f"CANCEL {ids[3]}")
+
+
+@in_loop
+async def test_a_change_is_recorded_although_the_lease_of_the_last_record_is_gone():
+    client = LocalCluster().client()
+    store = JobStore(client)
+    await store.pause("q")
+    await client.revoke((await client.get(store.places.activity, prefix=True)).kvs[0].lease)
+    await store.resume("q")
+    assert await told(store) == [("program", "resume", 1, "")]
