@@ -56,6 +56,8 @@ class Footprint:
         self._live_revision = 0  # as of this one
         self._steps: deque[_Step] = deque()
         self._replaced_bytes = self._own_bytes = 0  # of all steps
+        # The last one with a run. It ends its step, so that `held_bytes` drops both together.
+        self._run_revision = 0
         self._evicted_bytes = 0  # of the steps that are only in the archive
         self._pinned: deque[tuple[int, int]] = deque()  # compacted steps: last revision and size
         self._counted = (0, 0)  # changes of the next revision, and bytes that they replaced
@@ -126,6 +128,7 @@ class Footprint:
         """Estimated memory of all that the store holds, and of what it takes to delete that."""
         space, writers = self._space, self._writers
         held_bytes = self.memory_bytes + sum([size_bytes for _, size_bytes in self._pinned])
+        held_bytes += self._counted[1]  # no longer live, and in no step yet
         history = space.history
         # What the compacted revision has replaced is not counted.
         counted_from = history.kept_from + (history.kept_from <= history.compact_revision)
@@ -196,8 +199,8 @@ class Footprint:
 
     def _refresh(self) -> None:
         """Count new changes, but leave the portions of a large revision to the store's tidying."""
-        if not self._counted[0]:
-            self.follow()
+        if self._counted[0] or not self.follow():
+            self._forget(self._space.history.compact_revision)
 
     def follow(self) -> bool:
         """Count the changes since the last call; return whether all are counted.
@@ -298,6 +301,8 @@ class Footprint:
             own_bytes = _VERSION_BYTES
             replaced_bytes = self._count_all([Change(entry, before, Cause.WRITTEN)], 1, revision)
         self._add(revision, replaced_bytes, own_bytes)
+        if type(entry) is Record and entry.runs:
+            self._run_revision = revision
         self._next_revision = revision + 1
 
     def _count_portion(self) -> bool:
@@ -312,6 +317,8 @@ class Footprint:
         if self._counted[0] < len(record.changes):
             return False
         self._add(revision, self._counted[1], _own_bytes(record))
+        if record.runs:
+            self._run_revision = revision
         self._counted = (0, 0)
         self._next_revision = revision + 1
         return True
@@ -337,11 +344,12 @@ class Footprint:
         size_bytes = replaced_bytes + own_bytes
         self._replaced_bytes += replaced_bytes
         self._own_bytes += own_bytes
-        last = self._steps[-1] if self._steps else None
+        last, history = self._steps[-1] if self._steps else None, self._space.history
         if (
             last is None
-            or last.replaced_bytes + last.own_bytes + size_bytes > _STEP_BYTES
-            or last.last < self._space.history.evicted_below
+            or last.size_bytes + size_bytes > _STEP_BYTES
+            or last.last < history.evicted_below
+            or last.last == self._run_revision
         ):
             self._steps.append(_Step(revision, replaced_bytes, own_bytes))
             return

@@ -60,6 +60,22 @@ def test_what_is_on_disk_does_not_count_as_memory_but_is_compacted_in_time() -> 
         assert store.footprint.past_bytes > 400_000
 
 
+@pytest.mark.parametrize("portion", [100, 10_000])
+def test_deleted_values_on_disk_never_count_as_memory(
+    portion: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.store.footprint._PORTION_CHANGES", portion)
+    feed, _ = _cold(1_100, 500)
+    store = feed.store
+    _add(feed, b"z", 1, 100_000)
+    for op in (DeleteRange(b"old", b"p"), Put(b"a"), Put(b"b"), Compact(store.revision + 2)):
+        feed.do(op)
+        has_more = True
+        while has_more:
+            has_more = store.tidy(10_000)
+            assert 90_000 < store.footprint.held_bytes < 250_000, op
+
+
 def test_a_start_reads_neither_packed_keys_nor_history() -> None:
     _, folder = _cold()
     folder.disk.trace.clear()
