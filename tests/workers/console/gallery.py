@@ -15,6 +15,7 @@ from tests.workers.console import shop_runs
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served
 from tests.workers.console.shop import opened_shop, paths, running_worker
+from tests.workers.console.shop_coordination import fill_coordination
 
 SIZES = {"desktop": (1440, 900), "phone": (390, 844)}
 LOOKS = [f"{size}-{scheme}" for size in SIZES for scheme in ("light", "dark")]
@@ -29,6 +30,7 @@ def shop_in_browser() -> Iterator[tuple[Page, Served]]:
         opened_shop(cluster.endpoints, Path(scratch)) as served,
         chromium(Path(scratch)) as page,
     ):
+        served.do(fill_coordination)
         page.open(served.address)
         page.wait_for(".hour", "3 dead")
         page.wait_for("#main", "customers of November")

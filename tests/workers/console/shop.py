@@ -28,7 +28,7 @@ from coord.workers.schedules.store import ScheduleStore
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
 from tests.workers.console.served import Served, serving
-from tests.workers.console.shop_coordination import FIRST_LEASE, fill_coordination
+from tests.workers.console.shop_coordination import FIRST_LEASE
 
 app = App(space="shop/")
 APP = "tests.workers.console.shop:app"
@@ -144,7 +144,6 @@ def served_shop(endpoints: str, folder: Path) -> Iterator[Served]:
     """Start a console for the shop. Its jobs wait for a worker."""
     with serving(endpoints, folder, space="shop/") as served:
         served.do(fill)
-        served.do(fill_coordination)
         yield served
 
 
