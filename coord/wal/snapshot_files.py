@@ -317,8 +317,10 @@ class SnapshotFiles:
 
     def _discard(self, new: _Saving | _Receiving) -> None:
         new.file.close()
-        self._disk.remove(f"{new.name}.tmp")
+        # The disk may have filled up while the files got their final names.
+        self._disk.remove(new.name if new.name in self._disk.list() else f"{new.name}.tmp")
         new.new_parts.abandon()
+        self.remove_unused_parts()
 
     def _abandon_receive(self) -> None:
         if self._receiving is not None:

@@ -149,7 +149,7 @@ def test_a_fault_at_any_disk_call_leaves_the_old_snapshot_or_the_new_one(
         outcomes.add(found)
         if not was_struck:
             break
-    assert len(outcomes) == 2
+    assert outcomes == ({new} if error == errno.ENOSPC and is_received else {old, new})
 
 
 def test_a_snapshot_is_refused_if_a_received_one_has_removed_its_parts() -> None:
