@@ -3,6 +3,7 @@
 sequential, concurrent  the two runners: one job at a time, or several
 attempt, batch          one call of a job function, from encoded job to outcome
 fork_server             the process from which children are forked, with `preload`
+inheritance             what those forks must not share: files, random numbers
 channel                 the pipes to the worker
 capture, log_lines      what jobs print and log
 process, programs       the state of the process, and the programs that jobs start

@@ -14,7 +14,7 @@ import os
 import resource
 import signal
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from types import FrameType
 from typing import NoReturn
 
@@ -27,7 +27,8 @@ from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.exception_text import import_failure
-from coord.workers.child.fork_server import fork_hazard, serve_forks
+from coord.workers.child.fork_server import serve_forks
+from coord.workers.child.inheritance import Inheritance
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
     ProcessState,
@@ -59,12 +60,14 @@ def main(arguments: list[str]) -> None:
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
     logs = JobLogs(as_json="--json" in arguments)
     streams = _part_from_worker(logs)
-    functions = _load(app, include, channel)
+    inherited = Inheritance() if "--fork-server" in arguments else None
+    with inherited.recording() if inherited else nullcontext():
+        functions = _load(app, include, channel)
     if not logging.getLogger().handlers:
         handler = JobLogHandler(logs.fields, logs.write, as_json=logs.as_json)
         logging.basicConfig(level=logging.INFO, handlers=[handler])
-    if "--fork-server" in arguments:
-        _continue_in_forks(channel, streams)
+    if inherited:
+        _continue_in_forks(channel, streams, inherited)
     with closing(ReusedLoop()) as loop, _started(functions, loop, channel):
         if memory:
             _limit_memory(int(memory[0]), app, channel)
@@ -82,11 +85,13 @@ def main(arguments: list[str]) -> None:
     sys.stdout.flush()
 
 
-def _continue_in_forks(channel: Channel, streams: StandardStreams) -> None:
+def _continue_in_forks(channel: Channel, streams: StandardStreams, inherited: Inheritance) -> None:
     """Be a fork server; return in each fork, once that is set up like any other child."""
     sys.stdout.flush()
-    if hazard := fork_hazard():
-        channel.send(NotLoaded(sendable(f"{hazard}; do that in the hook around_process")))
+    if hazard := next(inherited.hazards(), ""):
+        why = f"the import has {hazard}; do that in the hook around_process"
+        channel.send(NotLoaded(sendable(why)))
+        inherited.delete_folders()
         os._exit(NOT_LOADED)  # without waiting for those threads
     server = os.getpid()
     jobs, answers, output = pipes = serve_forks(channel)
@@ -96,6 +101,7 @@ def _continue_in_forks(channel: Channel, streams: StandardStreams) -> None:
     streams.redirect(output)
     for fd in pipes:
         os.close(fd)
+    inherited.separate()
 
 
 def _pass_over(number: int, frame: FrameType | None) -> None:

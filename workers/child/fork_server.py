@@ -10,39 +10,13 @@ import os
 import select
 import signal
 import socket
-import stat
-import sys
-import threading
-from contextlib import suppress
 
 from coord.workers.child.channel import READ_BYTES, Channel
 from coord.workers.child_protocol import Exited, Forked
 
 
-def fork_hazard() -> str:
-    """Return what would make the forks of this process go wrong; "" if nothing is known."""
-    for thread in threading.enumerate():
-        if thread is not threading.main_thread():
-            return f"the import has started the thread {thread.name}, which forks would lack"
-    for fd in map(int, os.listdir("/proc/self/fd")):
-        with suppress(OSError):  # it is closed by now, or not connected
-            if stat.S_ISSOCK(os.fstat(fd).st_mode) and (peer := _peer_of(fd)):
-                return f"the import has connected to {peer}, and forks would share the connection"
-    return ""
-
-
-def _peer_of(fd: int) -> object:
-    """Return the address at the other end of a stream; a pair of sockets has none."""
-    was_blocking, found = os.get_blocking(fd), socket.socket(fileno=fd)
-    try:
-        return found.type == socket.SOCK_STREAM and found.getpeername()
-    finally:
-        os.set_blocking(found.detach(), was_blocking)  # a default timeout changes it
-
-
 def serve_forks(channel: Channel) -> list[int]:
     """Fork on request. Returns only in the forks, with their pipes: jobs, answers and output."""
-    gc.collect()
     gc.freeze()  # a collection would write to the pages that the children share
     handlers = {number: signal.getsignal(number) for number in signal.valid_signals()}
     woken, waker = socket.socketpair()
@@ -55,8 +29,6 @@ def serve_forks(channel: Channel) -> list[int]:
     for number, handler in handlers.items():  # also undoes `reset_signals_in_forks`
         if handler is not None and signal.getsignal(number) is not handler:
             signal.signal(number, handler)
-    if (generator := sys.modules.get("numpy.random")) is not None:
-        generator.seed()  # as Python does for its own; else all children would draw the same
     return pipes
 
 

@@ -5,6 +5,8 @@ import os
 import random
 import signal
 import socket
+import sqlite3
+import tempfile
 import threading
 
 from coord.workers import App
@@ -17,6 +19,18 @@ if os.environ.get("AT_IMPORT") == "thread":
 elif os.environ.get("AT_IMPORT") == "connection":
     server = socket.create_server(("127.0.0.1", 0))
     connection = socket.create_connection(server.getsockname())
+elif os.environ.get("AT_IMPORT") == "database":
+    database = sqlite3.connect(os.environ["TMPDIR"] + "/shop.db")
+elif os.environ.get("AT_IMPORT") == "folder":
+    folder = tempfile.TemporaryDirectory(prefix="scratch")
+UNSEEDED, SEEDED = random.Random(), random.Random(7)
+SOURCE = os.open(__file__, os.O_RDONLY)
+os.read(SOURCE, 3)
+
+
+@app.job
+def inherited() -> tuple[float, float, str]:
+    return UNSEEDED.random(), SEEDED.random(), os.read(SOURCE, 4).decode()
 
 
 @app.job
@@ -48,3 +62,8 @@ def crash_at(number: int, fatal: int) -> int:
 @app.job
 async def meet() -> None:
     await all_there.wait()
+
+
+@app.job
+async def nothing() -> None:
+    pass

@@ -1,6 +1,7 @@
 """Children that are forked from a process which has imported the application."""
 
 import os
+import random
 import sys
 from typing import Any
 
@@ -56,9 +57,29 @@ async def test_a_restart_or_the_death_of_the_server_imports_again(store):
     assert len({*first[:2], *second[:2], *third[:2]}) == 6
 
 
-@pytest.mark.parametrize(("left", "named"), [("thread", "exporter"), ("connection", "127.0.0.1")])
 @in_loop
-async def test_an_application_that_cannot_be_forked_is_imported(store, monkeypatch, left, named):
+async def test_forks_have_their_own_file_positions_and_random_numbers(store):
+    async with working(store.client, APP, crew=PRELOAD | {"jobs_per_child_max": 1}):
+        first: Any = result(await ended(store, Job("inherited")))
+        second: Any = result(await ended(store, Job("inherited")))
+    assert first[0] != second[0]
+    assert first[1:] == second[1:] == [random.Random(7).random(), "Jobs"]
+
+
+@pytest.mark.parametrize(
+    ("left", "named"),
+    [
+        ("thread", "exporter"),
+        ("connection", "127.0.0.1"),
+        ("database", "shop.db"),
+        ("folder", "scratch"),
+    ],
+)
+@in_loop
+async def test_an_application_that_cannot_be_forked_is_imported(
+    store, monkeypatch, tmp_path, left, named
+):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setenv("AT_IMPORT", left)
     monkeypatch.setattr(
         "coord.workers.worker.launcher.log", log := structlog.testing.CapturingLogger()
