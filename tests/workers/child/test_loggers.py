@@ -16,6 +16,10 @@ CHANGES = [
     lambda logger: logger.addHandler(OTHER),
     lambda logger: setattr(logger, "filters", []),
     lambda logger: logger.filters.append(logging.Filter("x")),
+    lambda _: OWN.setLevel(logging.CRITICAL),
+    lambda _: OWN.setFormatter(logging.Formatter("tenant 7: %(message)s")),
+    lambda _: setattr(OWN, "filters", []),
+    lambda _: OWN.addFilter(logging.Filter("x")),
 ]
 
 
@@ -25,7 +29,7 @@ class Uncounted(logging.Logger):
 
 @pytest.mark.parametrize("kind", [logging.Logger, Uncounted])
 def test_each_change_is_undone(kind, monkeypatch):
-    monkeypatch.setattr(logging.Logger, "__setattr__", object.__setattr__)  # for its undoing
+    monkeypatch.setattr(logging.Filterer, "__setattr__", object.__setattr__)  # for its undoing
     logger = kind("library", logging.INFO)
     logger.addHandler(OWN)
     monkeypatch.setitem(logging.Logger.manager.loggerDict, "library", logger)
@@ -35,3 +39,4 @@ def test_each_change_is_undone(kind, monkeypatch):
         settings.restore()
         assert (logger.handlers, logger.filters) == ([OWN], [])
         assert (logger.level, logger.propagate, logger.disabled) == (logging.INFO, True, False)
+        assert (OWN.level, OWN.formatter, OWN.filters) == (logging.NOTSET, None, [])
