@@ -1,6 +1,7 @@
 """Keeps every import path of a released version working.
 
 `moved` has the table of all modules that have moved, `renamed` that of the objects in them.
+`adapters` has the methods whose successors take other arguments.
 `top_level` lets programs import `workers`, `recipes` and `transport` without `coord.` in front.
 """
 

@@ -8,6 +8,8 @@ cannot use them.
 import importlib
 import sys
 
+from coord.old_names import adapters
+
 RENAMED: dict[str, str] = {
     "coord.cli.demo.index.display": "Bars.say=log Lines.say=log",
     "coord.cli.demo.index.summary": "in_words=summary_lines",
@@ -146,7 +148,7 @@ RENAMED: dict[str, str] = {
         "ChildPool.tell_log=request_log Pace=RunTimes RunTimes.note=record "
         "ChildPool.started=on_started ChildPool.reported=on_progress "
         "ChildPool.asked=on_flow_message ChildPool.said=on_log ChildPool.loaded=on_loaded "
-        "ChildPool.answered=on_answered ChildPool.recalled=on_recalled ChildPool.died=on_died "
+        "ChildPool.answered=@answered ChildPool.recalled=on_recalled ChildPool.died=on_died "
         "ChildPool.words=last_output"
     ),
     "coord.workers.worker.child_process": "last_words=last_output ChildProcess.words=output",
@@ -164,14 +166,14 @@ RENAMED: dict[str, str] = {
         "OFFERS_MAX=coord.workers.worker.offers:OFFERS_MAX "
         "TAKE_BACK_S=coord.workers.worker.offers:TAKE_BACK_S "
         "Take=coord.workers.worker.offers:Take Offers=coord.workers.worker.offers:Offers "
-        "QueueFetcher.let_go=on_claim_ended Fetcher.let_go=on_claim_ended "
+        "QueueFetcher.let_go=@let_go Fetcher.let_go=@let_go_in_queue Fetcher.freed=@freed_in_queue "
         "Fetcher.look_for_left=recheck_left Fetcher.look_for_room=on_capacity "
         "Fetcher.look=update_waits"
     ),
     "coord.workers.worker.held_job": "Retry=RetryLater Snooze=SnoozeUntil bury=dead_letter",
-    "coord.workers.worker.job_requests": "Cancels=CancelRequests",
+    "coord.workers.worker.job_requests": "Cancels=CancelRequests CancelRequests.follow=@follow",
     "coord.workers.worker.offers": (
-        "Offers.let_go=on_claim_ended note_of=assignment_key Offers.standing=is_published"
+        "Offers.let_go=@let_go note_of=assignment_key Offers.standing=is_published"
     ),
     "coord.workers.worker.registration": (
         "Registration.keep=run Registration.say_under=put_ephemeral "
@@ -180,9 +182,9 @@ RENAMED: dict[str, str] = {
     "coord.workers.worker.session": (
         "WorkerSession.started=on_started WorkerSession.reported=on_progress "
         "WorkerSession.asked=on_flow_message WorkerSession.said=on_log "
-        "WorkerSession.ended=on_outcomes WorkerSession.returned=on_returned "
+        "WorkerSession.ended=@ended WorkerSession.returned=on_returned "
         "WorkerSession.room=on_capacity WorkerSession.fetched=on_fetched "
-        "WorkerSession.freed=release_ops WorkerSession.settled=on_settled "
+        "WorkerSession.freed=@freed WorkerSession.settled=@settled "
         "WorkerSession.wanted=plan_claims WorkerSession.tell_stacks=publish_stacks "
         "all_chores=coord.workers.worker.elections:all_chores "
         "LOOK_S=coord.workers.worker.dispatcher:SWEEP_S "
@@ -195,7 +197,7 @@ RENAMED: dict[str, str] = {
         "give_order=send_command read_order=read_command"
     ),
 }
-"""For each module: `OLD=NEW`, `OLD=module:NEW` or `Class.OLD=NEW`, separated by spaces."""
+"""For each module: `OLD=NEW`, `OLD=module:NEW`, `Class.OLD=NEW` or `Class.OLD=@ADAPTER`."""
 
 
 class _Alias:
@@ -218,7 +220,9 @@ def add_old_names(module_name: str) -> None:
     for entry in RENAMED.get(module_name, "").split():
         old, new = entry.split("=")
         owner, _, attribute = old.rpartition(".")
-        if owner:
+        if new.startswith("@"):
+            setattr(namespace[owner], attribute, getattr(adapters, new[1:]))
+        elif owner:
             setattr(namespace[owner], attribute, _Alias(new))
         elif ":" in new:
             elsewhere[old] = new

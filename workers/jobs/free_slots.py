@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from coord.client import ops
+from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import Range, RangeReply, TxnOpReply
 from coord.workers.jobs.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
@@ -95,3 +96,6 @@ class FreeSlots:
 @lru_cache(maxsize=1024)
 def _read_slots(at: QueueKeys) -> Range:
     return ops.get(at.free, prefix=True, limit=KNOWN_MAX)
+
+
+add_old_names(__name__)

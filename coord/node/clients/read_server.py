@@ -77,7 +77,7 @@ class ReadServer:
         vitals: HostStats,
         turns: LoopLatency,
         guard: Guard,
-        backups: BackupFeed,
+        backups: BackupFeed | None = None,
     ) -> None:
         self._settings = settings
         self._consensus = consensus
@@ -259,6 +259,7 @@ class ReadServer:
         if isinstance(op, ListMembers):
             return self._members.listed(self._clock.now_ms())
         if isinstance(op, ReadLog):
+            assert self._backups is not None  # every node has one
             return self._backups.read(op)
         if isinstance(op, SnapshotNext):
             applying = self._applier

@@ -2,8 +2,10 @@
 
 import importlib
 import inspect
+import re
 import sys
 from types import ModuleType
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -20,7 +22,11 @@ def test_every_old_name_leads_to_something_and_hides_nothing() -> None:
             if owner:
                 found = getattr(module, owner)
                 source = inspect.getsource(found)
-                assert hasattr(found, new) or f"self.{new}" in source, (name, entry)
+                used = [new]
+                if new.startswith("@"):
+                    used = re.findall(r"self\.(\w+)", inspect.getsource(getattr(found, attribute)))
+                for each in used:
+                    assert hasattr(found, each) or f"self.{each}" in source, (name, entry)
                 assert f"\n    def {attribute}(" not in source, (name, entry)
             else:
                 home, _, new = new.rpartition(":")
@@ -46,3 +52,23 @@ def test_an_old_attribute_reads_and_writes_the_new_one(monkeypatch) -> None:
     assert module.way is sys.path
     with pytest.raises(AttributeError, match="'pools' has no attribute 'other'"):
         _ = module.other
+
+
+@pytest.mark.parametrize(
+    ("path", "parameters", "expected"),
+    [
+        ("session.WorkerSession.ended", "held outcome", call.on_outcomes([(0, 1)])),
+        ("session.WorkerSession.settled", "held verdict how", call.on_settled([(0, 1, 2)])),
+        ("session.WorkerSession.freed", "held", call.release_ops([0])),
+        ("child_pool.ChildPool.answered", "child held outcome", call.on_answered(0, [(1, 2)])),
+        ("fetcher.Fetcher.let_go", "queue claim", call.on_claim_ended(0, 1)),
+        ("fetcher.QueueFetcher.let_go", "claim", call.on_claim_ended(0)),
+        ("offers.Offers.let_go", "claim", call.on_claim_ended(0)),
+    ],
+)
+def test_a_method_for_one_job_passes_on_a_batch_of_one(path, parameters, expected) -> None:
+    module, owner, method = path.split(".")
+    found = getattr(importlib.import_module(f"coord.workers.worker.{module}"), owner)
+    instance = Mock(spec=found)
+    getattr(found, method)(instance, **{name: at for at, name in enumerate(parameters.split())})
+    assert instance.mock_calls == [expected]

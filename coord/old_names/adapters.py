@@ -1,0 +1,46 @@
+"""Released methods for one job, whose successors take or return many. `renamed` attaches them."""
+
+from collections.abc import Callable
+from typing import Any
+
+
+def answered(self: Any, child: object, held: object, outcome: object) -> None:
+    """Pass one answer to a ChildPool."""
+    self.on_answered(child, [(held, outcome)])
+
+
+def ended(self: Any, held: object, outcome: object) -> None:
+    """Pass one outcome to a WorkerSession."""
+    self.on_outcomes([(held, outcome)])
+
+
+def settled(self: Any, held: object, verdict: object, how: object) -> None:
+    """Pass the result of one verdict to a WorkerSession."""
+    self.on_settled([(held, verdict, how)])
+
+
+def freed(self: Any, held: object) -> Any:
+    """Return the operations of a WorkerSession that free the slot of one job."""
+    return self.release_ops([held])
+
+
+def freed_in_queue(self: Any, queue: str, claim: object) -> Any:
+    """Return the operations of a Fetcher that offer the slot of one claim again."""
+    return self._sources[queue].offers.settling(claim, self._offered())
+
+
+def let_go(self: Any, claim: object) -> None:
+    """Pass the end of one claim to a QueueFetcher or to Offers."""
+    self.on_claim_ended(claim)
+
+
+def let_go_in_queue(self: Any, queue: str, claim: object) -> None:
+    """Pass the end of one claim to a Fetcher."""
+    self.on_claim_ended(queue, claim)
+
+
+async def follow(self: Any, tell: Callable[[str, str], None]) -> None:
+    """Call `tell` with the job id and reason of each new request to cancel, until cancelled."""
+    while True:
+        for job, reason in await self.new_requests():
+            tell(job, reason)
