@@ -117,6 +117,7 @@ class QueueFetcher:
         self._expected: set[bytes] = set()
         guards = (ops.missing(at.shut, prefix=True),)
         self._seen_empty = False
+        self._fetched: list[bytes] = []
         self._claimer = Claimer(
             client, session, at.ready, at.held_by(worker), lambda: guards,
             notes=at.handed_to(worker), expected=self._expected, give_back=self._put_back,
@@ -223,6 +224,11 @@ class QueueFetcher:
         """Return the claimed jobs that are not in `known`."""
         return [kv for kv in self._claimer.holding.values() if claim_of(kv) not in known]
 
+    def last_fetched(self, known: Container[Claim]) -> list[KeyValue]:
+        """Like `unknown_to` after `fetch` has returned, without a scan of all held jobs."""
+        held = map(self._claimer.holding.get, self._fetched)
+        return [kv for kv in held if kv is not None and claim_of(kv) not in known]
+
     def handed(self, kv: KeyValue) -> Fetched:
         """Record a job that was handed over; the result is empty if it was known already."""
         return Fetched([kv] if self._claimer.note(kv) else [], {})
@@ -251,6 +257,7 @@ class QueueFetcher:
             raise
         finally:
             self.offers.is_published = False
+        self._fetched = list(dict.fromkeys(kv.key for kv in kvs))
         if not kvs:
             # There is no free slot: the next worker in line has the turn, and this one claims again
             # when it has a free slot.
@@ -648,8 +655,10 @@ class Fetcher:
         del self._waits[source]
         if self._session.lost.is_set() or (not waiting.cancelled() and waiting.exception()):
             return
-        cancels = {} if waiting.cancelled() else waiting.result()
-        self._take(source, Fetched(source.unknown_to(self._known), cancels))
+        if waiting.cancelled():
+            self._take(source, Fetched(source.unknown_to(self._known), {}))
+        else:
+            self._take(source, Fetched(source.last_fetched(self._known), waiting.result()))
 
 
 async def _end(*tasks: asyncio.Task[Any] | None) -> None:
