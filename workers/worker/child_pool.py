@@ -52,6 +52,7 @@ AHEAD_IN_CHILD_MAX = 128
 IN_CHILD_MS_MAX = 1_000  # a job that waits in a child has started or is returned by then
 AHEAD_IN_WORKER_US = 20_000  # of work per slot that waits in the worker
 AHEAD_IN_WORKER_MAX = 512
+LOOKAHEAD = 32  # jobs that may wait for a process while async jobs behind them are claimed
 _WEIGHT = 0.1
 IN_CHILD = "child"
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
@@ -152,6 +153,9 @@ class ChildPool:
         """The application, as a child last reported it."""
         self.calls: list[HeldCall] = []
         """The calls of batch functions that were given to children and are not answered."""
+        self.has_few_processes = False
+        """Whether a job may find a free slot, but no process."""
+        self._has_concurrent_functions = False
         self.app_path = settings.app
         self._settings = settings
         self._timer = timer
@@ -259,12 +263,31 @@ class ChildPool:
         """Whether any child can be given jobs."""
         return any(child.is_ready for child in self._children)
 
-    def claimable(self, free_slots: int) -> int:
-        """Return for how many free slots to claim at once, as any job may need a process."""
-        if self._processes == self._settings.slots or IN_CHILD not in self.functions.values():
-            return free_slots
-        is_busy = all(child.assigned for child in self._children if not child.concurrent)
-        return min(free_slots, self._processes) if is_busy else free_slots
+    def claimable(self, wanted: int, waiting: int) -> int:
+        """Return how many jobs to claim, as any may need a process; some are `waiting` already."""
+        if not self.has_few_processes:
+            return wanted
+        most = self._processes + self._pace.ahead(self._processes)
+        if self._has_concurrent_functions:
+            if not waiting and any(not child.assigned for child in self._sequential()):
+                return wanted
+            most += LOOKAHEAD
+        return min(wanted, most - waiting)
+
+    def needs_process(self, job: Job) -> bool:
+        """Tell whether a job needs a child of its own, unlike async and thread jobs."""
+        return self.functions.get(job.name, IN_CHILD) == IN_CHILD
+
+    @property
+    def allows_overtaking(self) -> bool:
+        """Whether long jobs occupy all processes, while async and thread jobs could start."""
+        if not (self.has_few_processes and self._has_concurrent_functions):
+            return False
+        long_ago_s = asyncio.get_running_loop().time() - STUCK_S
+        return all(each.assigned and each.busy_since_s < long_ago_s for each in self._sequential())
+
+    def _sequential(self) -> Iterator[ChildProcess]:
+        return (child for child in self._children if not child.concurrent and child.is_ready)
 
     @property
     def is_stalled(self) -> bool:
@@ -438,7 +461,7 @@ class ChildPool:
         `depths` keeps how many jobs those children may have that are being filled.
         """
         free = self._settings.slots - self.running
-        concurrent = self.functions.get(job.name, IN_CHILD) != IN_CHILD
+        concurrent = not self.needs_process(job)
         ready = [each for each in self._children if each.concurrent is concurrent and each.is_ready]
         if concurrent:
             yield from repeat(ready[0], free) if ready else ()
@@ -565,6 +588,8 @@ class ChildPool:
         if self.application.parameters != self.known.functions:
             self.known = KnownFunctions(functions=self.application.parameters)
         kinds = {kind == IN_CHILD for kind in self.functions.values()} or {True}
+        self.has_few_processes = True in kinds and self._processes < self._settings.slots
+        self._has_concurrent_functions = False in kinds
         if first:
             child.concurrent = True not in kinds
         child.begin(self._begin(child.concurrent))

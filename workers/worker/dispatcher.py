@@ -131,8 +131,16 @@ class Dispatcher:
             count = self._pool.give(takewhile(may_start, backlog))
             self._on_given([backlog.popleft() for _ in range(count)])
             if not backlog or (ending := before_start(backlog[0], self._name, now_unix_ms)) is None:
-                return
+                break
             self._settle(backlog.popleft(), ending)
+        if backlog and self._pool.allows_overtaking:
+            # The first job cannot starve: a process that becomes free brings its slot along.
+            others = (held for held in backlog if not self._pool.needs_process(held.job))
+            jobs = list(filter(may_start, others))
+            given = jobs[: self._pool.give(iter(jobs))]
+            for held in given:
+                backlog.remove(held)
+            self._on_given(given)
 
     def _dispatch_calls(self) -> bool:
         """Give calls to children; return whether there was room for all that may start."""

@@ -167,7 +167,7 @@ class WorkerSession:
             session,
             settings,
             known=self._held,
-            free=lambda: self._free_slots,
+            free=lambda: pool.claimable(self._free_slots, len(self._dispatcher.backlog)),
             take=self.on_fetched,
             functions=lambda: pool.known,
             room_for_left=self._capacity_for_left,
@@ -288,10 +288,11 @@ class WorkerSession:
         if not self._claiming or not self._pool.is_ready:
             return 0
         ahead = 0 if self._pool.is_stalled else self._run_times.ahead(self._settings.crew.slots)
-        is_behind = self._dispatcher.backlog or self._gatherer.calls
+        waiting = len(self._dispatcher.backlog)
+        is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not ahead:
             return 0
-        return self._pool.claimable(self._free_slots) + ahead
+        return self._pool.claimable(self._free_slots + ahead, waiting)
 
     def _capacity_for_call(self, queue: str) -> int:
         """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""
@@ -391,7 +392,11 @@ class WorkerSession:
         if self._pool.is_stalled or not (self._claiming and self._pool.is_ready):
             return 0
         slots = self._settings.crew.slots
-        return slots + self._run_times.ahead(slots) - self._taken + self._gatherer.room_for_left
+        room = slots + self._run_times.ahead(slots) - self._taken
+        if self._pool.has_few_processes:
+            waiting = self._taken and sum(bool(held.taken) for held in self._dispatcher.backlog)
+            room = self._pool.claimable(room, waiting)
+        return room + self._gatherer.room_for_left
 
     @property
     def _free_slots(self) -> int:
