@@ -13,7 +13,7 @@ PARTS_MAX = 100  # elements shown of a list or an object
 HIDDEN = "(hidden)"
 _SECRET = re.compile(
     r"pass(word|wd|phrase|code)|secret|token|credential|authorization|cookie"
-    r"|(api|private|access)[-_ ]?key",
+    r"|(api|private|access)[-_ ]?key|[-_](pass|pwd)\b",
     re.IGNORECASE,
 )
 _URL_PASSWORD = re.compile(r"(://[^\s/:@]*:)[^\s/]+@")
@@ -50,14 +50,14 @@ def restored(new: dict[str, object], old: dict[str, object]) -> dict[str, object
     Raises:
         BadArguments: it is not clear which value a hidden one stands for.
     """
-    return {name: _restored(value, old.get(name)) for name, value in new.items()}
+    return _restored_entries(new, old, is_secret=False)
 
 
 def _redacted(value: Any, full: bool, *, is_secret: bool = False) -> Any:
     match value:
         case dict():
             parts = {
-                name: _redacted(each, full, is_secret=mentions_secret(str(name)))
+                name: _redacted(each, full, is_secret=is_secret or mentions_secret(str(name)))
                 for name, each in (value if full else _first(value)).items()
             }
             more = len(value) - len(parts)
@@ -81,34 +81,48 @@ def _first(value: dict[str, Any]) -> dict[str, Any]:
     return dict(list(value.items())[:PARTS_MAX])
 
 
-def _restored(new: object, old: object) -> object:
+def _restored_entries(
+    new: dict[str, object], old: dict[str, object], is_secret: bool
+) -> dict[str, object]:
+    return {
+        name: _restored(value, old.get(name), is_secret or mentions_secret(str(name)))
+        for name, value in new.items()
+    }
+
+
+def _restored(new: object, old: object, is_secret: bool) -> object:
     if new == HIDDEN:
         if not isinstance(old, str):
             raise BadArguments(f"a value is {HIDDEN}, but its place has changed; enter it again")
         return old
-    if _is_shown_as(old, new):
+    if _is_shown_as(old, new, is_secret):
         return old
     if isinstance(new, str) and f":{HIDDEN}@" in new:
         raise BadArguments(f"a changed URL has the password {HIDDEN}; enter it again")
+    if isinstance(new, str) and is_secret and HIDDEN in new:
+        raise BadArguments(f"a changed secret still contains {HIDDEN}; enter all of it again")
     if isinstance(new, dict):
-        return restored(new, old if isinstance(old, dict) else {})
+        return _restored_entries(new, old if isinstance(old, dict) else {}, is_secret)
     if isinstance(new, list):
         before = old if isinstance(old, list) else []
-        return [_restored(each, _origin(new, at, before)) for at, each in enumerate(new)]
+        return [
+            _restored(each, _origin(new, at, before, is_secret), is_secret)
+            for at, each in enumerate(new)
+        ]
     return new
 
 
-def _origin(new: list[object], at: int, old: list[object]) -> object:
+def _origin(new: list[object], at: int, old: list[object], is_secret: bool) -> object:
     """Return the old element that one of an edited list comes from; None if that is unclear."""
     has_place = len(new) == len(old)
-    if has_place and _is_shown_as(old[at], new[at]):
+    if has_place and _is_shown_as(old[at], new[at], is_secret):
         return old[at]
     if isinstance(new[at], dict | list) and len(old) <= PARTS_MAX:
-        if alike := [each for each in old if _is_shown_as(each, new[at])]:
+        if alike := [each for each in old if _is_shown_as(each, new[at], is_secret)]:
             return alike[0] if len(alike) == 1 else None
-        has_place = has_place and not any(_is_shown_as(old[at], each) for each in new)
+        has_place = has_place and not any(_is_shown_as(old[at], each, is_secret) for each in new)
     return old[at] if has_place else None
 
 
-def _is_shown_as(stored: object, given: object) -> bool:
-    return same(plain_value(redacted(stored, full=True)), given)
+def _is_shown_as(stored: object, given: object, is_secret: bool) -> bool:
+    return same(plain_value(_redacted(as_json(stored), full=True, is_secret=is_secret)), given)

@@ -22,3 +22,21 @@ def test_a_secret_is_hidden_and_restored(args):
 def test_a_changed_url_needs_its_password_again():
     with pytest.raises(BadArguments, match="enter it again"):
         restored({"url": "ftp://ann:(hidden)@other"}, {"url": "ftp://ann:s3same@host"})
+
+
+@pytest.mark.parametrize("args", [{"credentials": {"aws": ["s3same"]}}, {"DB_PASS": "s3same"}])
+def test_all_texts_below_a_secret_name_are_hidden(args):
+    assert "s3same" not in str(redacted(args))
+    assert restored(redacted(args), args) == args
+
+
+def test_reordered_secrets_stay_with_their_objects():
+    old = [{"id": 1, "value": "a"}, {"id": 2, "value": "b"}]
+    shown = redacted({"secrets": old})["secrets"]
+    assert restored({"secrets": shown[::-1]}, {"secrets": old}) == {"secrets": old[::-1]}
+
+
+def test_the_placeholder_does_not_become_part_of_a_secret():
+    with pytest.raises(BadArguments, match="enter all of it again"):
+        restored({"api_key": "(hidden)new"}, {"api_key": "old"})
+    assert restored({"title": "a (hidden) gem"}, {"title": "a"}) == {"title": "a (hidden) gem"}
