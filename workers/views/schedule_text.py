@@ -7,7 +7,7 @@ from typing import Any
 
 from coord.durations import seconds_text, span_text
 from coord.workers.app import json_form
-from coord.workers.jobs.encoded import described, described_args
+from coord.workers.jobs.encoded import MARK, described, described_args
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
@@ -172,9 +172,11 @@ def changes(
         return
     old, new = _fields(before), _fields(after)
     was, now = (redacted(each, full=True) if redact else each for each in (old, new))
-    for field in new:
-        if old[field] != new[field]:
-            yield described(f"{field}: {was[field]} -> {now[field]}")
+    for field in new | old:
+        if field not in old or field not in new or old[field] != new[field]:
+            text = repr if field.startswith("job.args.") else str
+            sides = (text(each[field]) if field in each else "not set" for each in (was, now))
+            yield described(f"{field}: {' -> '.join(sides)}")
 
 
 def _fields(schedule: Schedule) -> dict[str, object]:
@@ -183,6 +185,8 @@ def _fields(schedule: Schedule) -> dict[str, object]:
         fields["pipeline"] = pipeline_text(schedule.pipeline)
     fields["exclude"] = " ".join(map(str, (schedule.rule.calendar or Calendar()).exclude))
     job = fields.pop("job")
+    args = job.pop("args")
+    job |= {f"args.{name}": each for name, each in args.items() if not name.startswith(MARK)}
     for field in ("note", "edited_by", "edited_unix_ms", "edited_user"):
         del fields[field]
     return {**fields, **{f"job.{field}": value for field, value in job.items()}}
