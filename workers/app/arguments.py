@@ -14,6 +14,7 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from fractions import Fraction
 from numbers import Real
 from pathlib import Path, PurePath
@@ -231,6 +232,23 @@ class Signature:
             BadArguments: a text cannot be converted to the expected type.
         """
         return {each: self._read(each, text) for each, text in texts.items()}
+
+    def from_json(self, given: Mapping[str, object]) -> dict[str, object]:
+        """Return arguments from JSON, which has texts for bytes and for keys, in plain form.
+
+        One that does not match stays as it is, for `check` to report.
+        """
+        plain = dict(given)
+        for each, value in given.items():
+            try:
+                self._real(each, value)
+            except BadArguments:
+                if validator_of(hint := self._hint(each)):
+                    continue  # msgspec would ignore the constraints of Pydantic
+                with suppress(msgspec.ValidationError):
+                    real = msgspec.convert(value, hint, str_keys=True, dec_hook=_real)
+                    plain[each] = self._plain(each, real)
+        return plain
 
     def unpack(self, kept: Mapping[str, object]) -> tuple[list[object], dict[str, object]]:
         """Return the positional and named arguments for a call of the function.

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.testing.local import LocalCluster
-from coord.workers import Backoff, Calendar, CatchUp, Cron, Every, Job, Once, Overlap, Schedule
+from coord.workers import App, Backoff, Calendar, CatchUp, Cron, Every, Job, Once, Overlap, Schedule
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.schedule import encode
@@ -215,6 +215,14 @@ def test_requests_are_checked_and_completed_by_the_newest_declaration(api):
     assert (shown["queue"], shown["job"]["limits"]) == ("push", ["to.bob"])
     assert api.post("/api/jobs/start", name="push", args={"to": "bob"})["id"].startswith("push:")
     assert api.get("/api/schedules/morning")["declared"]["conflicts"] == ["cron"]
+
+
+def test_a_copy_takes_an_edit_from_1_to_true(api):
+    app = api.http.app._application.state.application = App()
+    app.job(name="f")(lambda value: None)
+    first = api.post("/api/jobs/start", name="f", args={"value": 1})["id"]
+    copy = api.post("/api/jobs/start", name="f", args={"value": True}, like=first)["id"]
+    assert api.get(f"/api/jobs/{copy}")["job"]["args"]["value"] is True
 
 
 @pytest.mark.integration

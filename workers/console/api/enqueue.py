@@ -27,6 +27,7 @@ from coord.workers.jobs.options import options_from_data
 from coord.workers.jobs.order import split_order
 from coord.workers.jobs.queue_patterns import best_match
 from coord.workers.jobs.site import Site
+from coord.workers.reconcile.merge import same
 from coord.workers.views.redaction import redacted, restored
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 
@@ -114,6 +115,8 @@ async def _new_job(
     catalog.require(body.name)
     if codecs := catalog.codecs(body.name):
         args = codecs.decode_args(body.name, args)
+    if signature := catalog.signature(body.name):
+        args = args | signature.from_json(split_encoded(args)[0])
     (plain, encoded), declared = split_encoded(args), catalog.options(body.name)
     if declared is None:
         _check_names(known, body.name, args)
@@ -131,7 +134,7 @@ def _arguments(edited: dict[str, Any], like: JobStatus) -> dict[str, Any]:
     shown = redacted(stored, full=True)
     found = restored(edited, plain_value(stored))
     for name in stored.keys() & edited.keys():
-        if edited[name] == shown[name]:
+        if same(edited[name], shown[name]):
             if isinstance(shown[name], str) and shown[name].startswith(NOT_KEPT):
                 raise BadArguments(f"argument {name!r} was not kept with the result; enter it")
             found[name] = stored[name]

@@ -139,14 +139,18 @@ def explaining_codecs() -> Iterator[None]:
 def json_value(value: object) -> object:
     """Return a plain value with texts for the numbers and keys that JSON lacks."""
     if isinstance(value, dict):
-        return {_json_key(key): json_value(each) for key, each in value.items()}
+        entries = {_json_key(key): json_value(each) for key, each in value.items()}
+        if len(entries) < len(value):
+            raise Refused('the value has keys that JSON cannot tell apart, such as 1 and "1"')
+        return entries
     if isinstance(value, list | tuple):
         return [json_value(each) for each in value]
     return json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
-def _json_key(key: object) -> object:
-    return key if isinstance(key, str | bytes) else msgspec.json.encode(key).decode()
+def _json_key(key: object) -> str:
+    plain = msgspec.to_builtins(json_value(key))
+    return plain if isinstance(plain, str) else msgspec.json.encode(plain).decode()
 
 
 def _handle(request: Request, job_id: str) -> AsyncJobHandle[object]:

@@ -34,6 +34,16 @@ def echo(value=None):
     return {1: float("nan"), 2: b"\xff"} if value == "beyond JSON" else value
 
 
+@app.job(name="merge")
+def merge(by_id: dict[int, bytes], by_name: dict[str, bytes]):
+    return {key: len(each) for key, each in (*by_id.items(), *by_name.items())}
+
+
+@app.job(name="announce")
+def announce(text: str, audience: str, api_key: str, *, dry_run: bool = False):
+    pass
+
+
 @app.job(name="fail", max_attempts=1)
 def fail():
     raise ValueError("card declined")

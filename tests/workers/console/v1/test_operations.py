@@ -253,6 +253,17 @@ def test_results_are_unaltered_and_only_decrypted_on_demand(api):
     assert "--decode" in api(f"/jobs/{ids[0]}", status=409, at=1)["error"]
 
 
+def test_bytes_and_keys_are_sent_as_texts_and_no_key_is_dropped(api):
+    def merge(by_name):
+        return {"name": "merge", "args": {"by_id": {"1": "/w=="}, "by_name": by_name}}
+
+    jobs = [merge({"2": "AAAA"}), merge({"1": ""})]
+    distinct, equal = api("/batches", {"jobs": jobs})["ids"]
+    assert api(f"/jobs/{distinct}?wait=50")["result"] == {"1": 1, "2": 3}
+    assert "cannot tell apart" in api(f"/jobs/{equal}?wait=50", status=409)["error"]
+    assert "by_name" in api("/jobs", merge({"2": "no base64"}), status=422)["error"]
+
+
 def test_progress_passes_nginx_as_it_happens(api, queue, proxy):
     job = api("/jobs", echo(queue=queue))["id"]
     events = api.events(f"/jobs/{job}/events", f"{proxy}/api/v1")
