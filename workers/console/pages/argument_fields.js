@@ -1,12 +1,12 @@
 // A field for each argument of a function, by its type. A value that its field could not hold is edited as JSON.
 
 import { h } from "./dom.js";
-import { parseJson, toJson } from "./json.js";
+import { isEncoded, parseJson, toJson } from "./json.js";
 import { isObject, parseObject } from "./schedule_draft.js";
 
 const isText = (pattern) => (value) => typeof value === "string" && pattern.test(value);
 const isLine = isText(/^[^\r\n]*$/);
-const isEncoded = isText(/^@encoded\(/);
+const isWithheld = (value) => value === "(hidden)" || isEncoded(value);
 const withSeconds = (text) => text.replace(/(^|T)\d\d:\d\d$/, "$&:00");
 
 /** Read a number that matches a pattern; integers stay exact. */
@@ -104,15 +104,17 @@ export function argumentFields(draft, group, parameters, onChange) {
   function field(object, { name, shape, required }, path) {
     const [isSet, value] = [Object.hasOwn(object, name), object[name]];
     const declared = kindOf(shape === "any" && !isEncoded(value) ? UNDECLARED[typeof value] : shape);
-    const isShown = isSet && !isEncoded(value);
+    // The field of a value that is not shown is empty, so an empty field must mean that value, also after typing.
+    const withheld = typed.has(path) ? typed.get(path).withheld : isWithheld(value) && value;
+    const isShown = isSet && !withheld;
     const kind = typed.get(path)?.kind ?? (!isShown || declared.holds(value) ? declared : JSON_VALUE);
     const text = typed.get(path)?.text ?? (!isShown || value === kind.empty ? "" : (kind.show ?? String)(value));
     const oninput = ({ target: { value: text } }) => {
       try {
-        object[name] = text ? (kind.read ?? String)(text) : kind.empty;
-        typed.set(path, { kind, text });
+        object[name] = text ? (kind.read ?? String)(text) : withheld || kind.empty;
+        typed.set(path, { kind, text, withheld });
       } catch {
-        typed.set(path, { kind, text, fault: `${labelOf(path)} must be ${kind.hint}.` });
+        typed.set(path, { kind, text, withheld, fault: `${labelOf(path)} must be ${kind.hint}.` });
       }
       store();
     };
@@ -124,7 +126,8 @@ export function argumentFields(draft, group, parameters, onChange) {
       input.focus();
     };
     const fault = typed.get(path)?.fault;
-    const blank = value === null || isEncoded(value) ? valueText(value) : isSet || required ? "" : "default";
+    const blank = withheld || value === null ? valueText(withheld || null) : isSet || required ? "" : "default";
+    const hints = [kind.hint, kind.type && withheld && !text && blank]; // pickers show no placeholder
     const properties = {
       name: `${group}.${path}`,
       oninput,
@@ -138,7 +141,20 @@ export function argumentFields(draft, group, parameters, onChange) {
       h(
         "label",
         null,
-        h("span", null, labelOf(path), " ", h("small", null, kind.hint && `· ${kind.hint}`)),
+        h(
+          "span",
+          null,
+          labelOf(path),
+          " ",
+          h(
+            "small",
+            null,
+            hints
+              .filter(Boolean)
+              .map((each) => `· ${each}`)
+              .join(" "),
+          ),
+        ),
         control(kind, text, blank, properties),
       ),
       isSet &&

@@ -3,7 +3,7 @@
 import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
 import { formatElapsed, formatNumber, formatRelative, formatTime, plural } from "./format.js";
-import { toJson } from "./json.js";
+import { displayJson } from "./json.js";
 
 /** A link to a page of the console. */
 export const link = (path, ...children) => h("a", { href: path }, ...children);
@@ -120,7 +120,7 @@ export const tabs = (label, items) =>
   );
 
 /** A value as indented JSON. */
-export const jsonText = (value) => h("pre", { tabindex: 0 }, toJson(value, 2) ?? "");
+export const jsonText = (value) => h("pre", { tabindex: 0 }, displayJson(value, 2) ?? "");
 
 /** A button that sends a change and shows the result at the bottom of the page; null if the user may not.
  *

@@ -16,7 +16,20 @@ export function parseJson(text) {
 }
 
 /** Like JSON.stringify. */
-export function toJson(value, indent = 0) {
-  const marked = JSON.stringify(value, (_, each) => (typeof each === "bigint" ? MARK + each : each), indent);
+export function toJson(value, indent = 0, replace = (_name, each) => each) {
+  const marked = JSON.stringify(
+    value,
+    (name, each) => (typeof each === "bigint" ? MARK + each : replace(name, each)),
+    indent,
+  );
   return marked?.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
 }
+
+/** Whether codecs have encoded a value; see coord.workers.jobs.encoded. */
+export const isEncoded = (value) => typeof value === "string" && /^@encoded\([\w. -]*\)[\w+/=]/.test(value);
+
+/** JSON for people: without the bytes of encoded values, and without the marks of their codecs. */
+export const displayJson = (value, indent = 0) =>
+  toJson(value, indent, (name, each) =>
+    name.startsWith("@codec.") ? undefined : isEncoded(each) ? "(encoded)" : each,
+  );

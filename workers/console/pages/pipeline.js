@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { toJson } from "./json.js";
+import { displayJson } from "./json.js";
 import { conditions } from "./gates.js";
 import { absoluteTime, actionButton, badge, facts, link, pageHeader, section } from "./components.js";
 import { formatShortDuration, plural } from "./format.js";
@@ -87,7 +87,7 @@ export function view(data, _route, { refresh }) {
       [runs ? "Running for" : "Took", formatShortDuration((data.ended_unix_ms || Date.now()) - data.started_unix_ms)],
       ["Retries", data.retries || ""],
       ["Started by", data.user],
-      ["Parameters", Object.keys(data.info?.params ?? {}).length > 0 && h("code", null, toJson(data.info.params))],
+      ["Parameters", Object.keys(data.info?.params ?? {}).length > 0 && h("code", null, displayJson(data.info.params))],
       ["ID", h("code", null, data.id)],
     ),
     data.cause ? h("p", { class: "bad" }, data.cause) : null,
@@ -211,7 +211,7 @@ function failedJob(data, stage, job, state) {
   const failure = stage.errors.find((each) => each.job === job);
   return [
     h("p", null, link(pathTo(data, stage, { job }), job), " ", badge(state)),
-    failure && h("pre", { tabindex: 0 }, `${failure.name} ${toJson(failure.args)}\n${failure.cause}`),
+    failure && h("pre", { tabindex: 0 }, `${failure.name} ${displayJson(failure.args)}\n${failure.cause}`),
   ];
 }
 

@@ -18,7 +18,7 @@ import {
 } from "./components.js";
 import { addDays } from "./dates.js";
 import { plural } from "./format.js";
-import { toJson } from "./json.js";
+import { displayJson } from "./json.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
 import { Draft } from "./schedule_draft.js";
@@ -164,7 +164,7 @@ async function save({ refresh, go }) {
     const preview = await post(`${at}/preview`, body);
     if (!preview.changes.length) return notify("Nothing has changed.");
     if (document.querySelector("dialog[open]")) return; // a double click
-    if (!(await askToConfirm(`${verb} ${name} like this?`, verb, comparison(preview, schedule.paused)))) return;
+    if (!(await askToConfirm(`${verb} ${name} like this?`, verb, comparison(preview, body, schedule.paused)))) return;
     await post(`${at}/set`, body);
     notify(`${name} is saved`);
     discard(schedule.isNew ? () => go(`/schedules/${name}`, { replace: true }) : refresh);
@@ -181,7 +181,7 @@ function discard(show) {
 
 /** The question before a run, which uses the stored schedule and not the form. */
 function runQuestion(data) {
-  const args = data.pipeline ? "" : ` with ${toJson(data.job.args).slice(0, 300)}`;
+  const args = data.pipeline ? "" : ` with ${displayJson(data.job.args).slice(0, 300)}`;
   return `Run ${data.runs}${args} now?${isUnsaved() ? " Your changes in the form are not saved, and do not apply." : ""}`;
 }
 

@@ -40,7 +40,7 @@ export const isObject = (value) => typeof value === "object" && value !== null &
 export class Draft {
   /** @type {Record<string, string>} */
   edits = {};
-  /** What was typed into the fields of single arguments and parameters: {kind, text, fault} by field. */
+  /** What was typed into the fields of single arguments and parameters: {kind, text, withheld, fault} by field. */
   typed = { args: new Map(), params: new Map() };
 
   constructor(schedule) {

@@ -4,7 +4,7 @@ import { labelOf, valueText } from "./argument_fields.js";
 import { formatDay, monthCalendar, timesText } from "./dates.js";
 import { h } from "./dom.js";
 import { formatClock, formatWeekday, zone } from "./format.js";
-import { toJson } from "./json.js";
+import { isEncoded, toJson } from "./json.js";
 import { pageOf } from "./runs.js";
 import { OVERLAP } from "./schedule_form.js";
 
@@ -32,11 +32,14 @@ export function scheduleMonth(preview, past, isPaused, show) {
   return monthCalendar(preview.month, preview.zone, contentOf, show);
 }
 
-/** Before and after, side by side. */
-export function comparison({ before, after, changes, warnings }, isPaused) {
+/** Before and after, side by side. `settings` are those that were sent, so they are not encoded yet. */
+export function comparison({ before, after, changes, warnings }, settings, isPaused) {
   const row = (label, old, fresh) =>
     h("tr", null, h("th", { scope: "row" }, label), before && h("td", null, old), h("td", { class: "after" }, fresh));
-  const change = ({ setting, before: old, after: fresh }) => {
+  const change = ({ setting, before: old, after: stored }) => {
+    const [group, ...name] = setting.split(".");
+    const sent = settings[group]?.[name.join(".")];
+    const fresh = isEncoded(stored) && sent !== undefined ? sent : stored;
     const words = setting === "overlap" ? (each) => OVERLAP[each] : valueText;
     const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
     return row(labelOf(setting.replace(/^args\./, "")), text(old), text(fresh));
@@ -63,7 +66,7 @@ export function comparison({ before, after, changes, warnings }, isPaused) {
           row("When", before?.rule_words, after.rule_words),
           row("Next", before && dueList(before.next, 3), dueList(after.next, 3)),
         ],
-        changes.filter((each) => !IN_RULE_WORDS.includes(each.setting)).map(change),
+        changes.filter(({ setting }) => !IN_RULE_WORDS.includes(setting) && !setting.includes(".@codec.")).map(change),
       ),
     ),
     before && h("p", { class: "quiet" }, "Everything else stays as it is.", isPaused && " The schedule stays paused."),
