@@ -1,9 +1,13 @@
 """The console resolves suspensions, and encrypts what it sends to durable functions."""
 
 import base64
+from contextlib import nullcontext
+from functools import partial
 
 import pytest
 
+from coord.protocol.requests import Compact
+from coord.testing.local import LocalCluster
 from coord.workers import App, Encryption
 from coord.workers.codecs.sealing import unseal
 from coord.workers.flows.records import SUSPENDED, Kind, Record, Status, encode_record
@@ -12,7 +16,8 @@ from coord.workers.flows.store import FlowStore
 from coord.workers.jobs.durable import Mark, decode_signal, marked
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
-from tests.workers.console.conftest import Browser
+from coord.workers.jobs.store import JobStore
+from tests.workers.console.conftest import Browser, browse
 
 pytestmark = pytest.mark.integration
 
@@ -54,3 +59,32 @@ def test_values_for_an_encrypted_job_are_encrypted_or_refused(browser: Browser) 
     (sent,) = (decode_signal(kv.value) for kv in kvs if b"/signal/" in kv.key)
     assert sent is not None
     assert unseal(app.codecs, sent.value) == encode_value("DE00 1234")
+
+
+def test_attempts_of_a_step_are_told_apart_until_they_are_compacted() -> None:
+    def version(status: Status, attempts: int, end: int, due: int = 0) -> Record:
+        return Record(
+            Kind.STEP, status, 1, 10, end, attempts=attempts, due_unix_ms=due, error=f"E{end}"
+        )
+
+    def spans() -> list[tuple[object, ...]]:
+        (row,) = browser.get(f"/api/jobs/{job_id}")["journal"]["rows"]
+        names = ("first", "last", "from_unix_ms", "to_unix_ms", "error")
+        return [tuple(each[name] for name in names) for each in row["spans"]]
+
+    cluster = LocalCluster()
+    client = cluster.client()
+    with browse(lambda *_: nullcontext(JobStore(client)), "coord/") as browser:
+        job_id = waiting(browser, {}, "0/pay#1", version(Status.WAITING, 1, 20, 30))
+        key = browser.jobs.places.flows + f"{job_id}/record/0/pay#1".encode()
+        later = (
+            version(Status.RUNNING, 1, 20),
+            version(Status.WAITING, 2, 40, 60),
+            version(Status.DONE, 3, 70),
+        )
+        puts = [browser.call(partial(client.put, key, encode_record(each))) for each in later]
+        assert spans() == [(1, 1, 10, 20, "E20"), (2, 2, 30, 40, "E40"), (3, 3, 60, 70, "")]
+        cluster.write(Compact(puts[1].revision))
+        assert spans() == [(1, 2, 10, 40, "E40"), (3, 3, 60, 70, "")]
+        cluster.write(Compact(puts[2].revision))
+        assert spans() == [(1, 3, 10, 70, "")]

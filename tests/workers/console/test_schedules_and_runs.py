@@ -15,6 +15,8 @@ from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE, SOON, ZONE, days_ago
 
 pytestmark = IN_BROWSER
+BARS = """return [...document.querySelectorAll("[aria-current] .span")]
+    .map((each) => each.dataset.state)"""
 COUNT_CLICKS = "window.clicks = 0; addEventListener('click', () => window.clicks++, true)"
 
 
@@ -166,9 +168,7 @@ def test_the_graph_leads_to_the_retries_and_log_of_a_job_and_back(shop, page):
     page.click(".lane", "2 attempts")
     for text in ('"table": "orders_us"', '"rows"', "closed the connection", "orders_us, attempt 2"):
         page.wait_for(".details pre", text)
-    bars = """return [...document.querySelectorAll("[aria-current] .span")]
-        .map((each) => each.dataset.state)"""
-    assert page.run(bars) == ["later", "failed", "retried", "done"]
+    assert page.run(BARS) == ["later", "failed", "retried", "done"]
     page.click("a", "Open the job")
     page.click(".facts a", "orders")
     page.wait_for(".lane[aria-current]", "orders_us")
@@ -190,6 +190,8 @@ def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     page.click(".lane", "2 attempts")
     for text in ('"order": 7', "pay_83f1", "the bank did not answer", "charging 4200"):
         page.wait_for(".details pre", text)
+    assert page.run(BARS) == ["failed", "retried", "done"]
+    page.wait_for(".details h4", "Error of attempt 1")
     page.click(".lane", "Start print_label")
     page.click(".details li a")
     page.wait_for("h1", "print_label")

@@ -10,6 +10,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import sealer
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.responses import post, read_body
+from coord.workers.console.step_attempts import read_attempts
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore
 from coord.workers.interfaces import JobClient
@@ -44,8 +45,10 @@ class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str, Any] | None:
     """Return the journal of a job, without secrets; None if it has none."""
-    journal = journal_json(await _flows(console).view(job_id), full=full)
+    view = await _flows(console).view(job_id)
+    journal, attempts = journal_json(view, full=full), await read_attempts(console.jobs.site, view)
     for row in journal["rows"] if journal else ():
+        row["spans"] = attempts.get((row["name"], row["started_unix_ms"]), [])
         row["value"] = redacted({row["name"]: row["value"]}, full=full)[row["name"]]
         row["arguments"] = redacted(row["arguments"], full=full)
     return journal and journal | {"state": redacted(journal["state"], full=full)}

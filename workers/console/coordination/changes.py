@@ -1,13 +1,16 @@
 """The versions of a key, and the last changes in a range."""
 
 import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from itertools import chain
 from typing import Any
 
 from coord.errors import ErrorCode, Refused, Unavailable
-from coord.protocol.model import Cause, Event
+from coord.protocol.model import Cause, Event, KeyValue
 from coord.workers.console.coordination.display import key_json, key_text
 from coord.workers.console.coordination.key_space import KeySpace, Span
+from coord.workers.interfaces import JobClient
 
 VERSIONS_MAX = 20
 CHANGES_MAX = 20
@@ -16,19 +19,28 @@ _REPLAYED_MAX = 2_000  # events, so that a page does not follow all writes of a 
 _REPLAY_MS = 10_000
 
 
+async def versions_of(
+    client: JobClient, key: bytes, revision: int = 0
+) -> AsyncGenerator[KeyValue, None]:
+    """Yield the versions of a key, newest first; raise Refused at the first compacted one."""
+    while kvs := (await client.get(key, revision=revision)).kvs:
+        yield kvs[0]
+        if kvs[0].version == 1:
+            return
+        revision = kvs[0].mod_revision - 1
+
+
 async def read_versions(space: KeySpace, key: bytes, revision: int) -> dict[str, Any]:
     """Return the versions of a key from a revision (0 for now) back towards its creation."""
     versions: list[dict[str, Any]] = []
     is_compacted, after = False, 0
     try:
-        while kvs := (await space.client.get(key, revision=revision)).kvs:
-            if len(versions) == VERSIONS_MAX:
-                after = revision
-                break
-            versions.append(key_json(kvs[0], space.places, full=True))
-            if kvs[0].version == 1:
-                break
-            revision = kvs[0].mod_revision - 1
+        async with aclosing(versions_of(space.client, key, revision)) as kvs:
+            async for kv in kvs:
+                if len(versions) == VERSIONS_MAX:
+                    after = versions[-1]["mod_revision"] - 1
+                    break
+                versions.append(key_json(kv, space.places, full=True))
     except Refused as error:
         if error.code is not ErrorCode.COMPACTED:
             raise

@@ -84,8 +84,28 @@ function callOf({ name }) {
   return { kind, label: words.filter(Boolean).join(" ") };
 }
 
-/** A step has only its first start and its last end, so the pauses between its attempts are within its bar. */
+/** The attempts of a step that has failed before, with the waits between them. */
+function attemptSpans({ spans, status, started_unix_ms: start, took_ms: tookMs }, now) {
+  const attempts = spans.map(({ first, last, failed, from_unix_ms: from, to_unix_ms: to }) => ({
+    from,
+    to,
+    state: failed ? "failed" : first < last ? "retried" : "done",
+    title: first < last ? `attempts ${first} to ${last}` : `attempt ${last}`,
+  }));
+  const { last, retry_unix_ms: due } = spans.at(-1);
+  if (status === "running")
+    attempts.push({ from: Math.min(due, now), to: now, state: status, title: `attempt ${last + 1}` });
+  const end = status === "waiting" ? now : start + tookMs;
+  return attempts.flatMap((attempt, at) => {
+    const [from, to] = [attempt.to, attempts[at + 1]?.from ?? end];
+    return to > from
+      ? [attempt, { from, to, isWait: true, state: "retried", title: "waited for its retry" }]
+      : [attempt];
+  });
+}
+
 function spansOf(row, now) {
+  if (row.spans.length) return attemptSpans(row, now);
   const { started_unix_ms: from, status, attempts } = row;
   const to = from + row.took_ms;
   if (callOf(row).kind in WAITS)
@@ -117,6 +137,7 @@ function details(job, row, act) {
   const { kind, label } = callOf(row);
   const named = kind === "enqueue" ? [row.value].flat() : kind === "result" ? row.note.split(" ") : [];
   const children = named.filter((each) => JOB_ID.test(each));
+  const failures = row.spans.filter((each) => each.error).reverse();
   const log = job.attempts.map((each) => each.log).join("");
   return [
     h("h3", null, label, " ", badge(row.status)),
@@ -141,7 +162,9 @@ function details(job, row, act) {
           ),
         )
       : detail("Result", row.value !== null && jsonText(row.value)),
-    detail("Last error", row.error && logText(row.error)),
+    failures.length
+      ? failures.map(({ last, error }) => detail(`Error of attempt ${last}`, logText(error)))
+      : detail("Last error", row.error && logText(row.error)),
     detail("Log of the function", log && logText(log)),
   ];
 }

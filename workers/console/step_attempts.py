@@ -1,0 +1,91 @@
+"""The attempts of durable steps.
+
+A record has only their number and the last error. But each failed attempt has rewritten it, so its
+earlier versions tell them apart, until the store compacts those.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import aclosing
+
+import msgspec
+
+from coord.errors import ErrorCode, Refused
+from coord.workers.console.coordination.changes import versions_of
+from coord.workers.flows.records import Kind, Record, Status, decode_record, short_name
+from coord.workers.flows.store import FlowView
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.durable import RECORDS, FlowKeys
+from coord.workers.jobs.encoded import described
+from coord.workers.jobs.site import Site
+
+# Each version takes a request. A slow attempt writes two, because it is also recorded as running.
+STEPS_MAX = 10
+VERSIONS_MAX = 20
+
+
+class AttemptSpan(msgspec.Struct, frozen=True):
+    """One ended attempt, or those from `first` to `last` if they cannot be told apart.
+
+    Attributes:
+        first, last: their numbers, from 1.
+        from_unix_ms: the start of the step, or when the retry was due; its start is not recorded.
+        to_unix_ms: the end of the last one.
+        retry_unix_ms: when the next one was due; `to_unix_ms` if that is not known.
+        failed, error: whether and why the last one has failed.
+    """
+
+    first: int
+    last: int
+    from_unix_ms: int
+    to_unix_ms: int
+    retry_unix_ms: int
+    failed: bool
+    error: str
+
+
+async def read_attempts(site: Site, view: FlowView) -> dict[tuple[str, int], list[AttemptSpan]]:
+    """Return the attempts of the steps that have ever failed, by their short name and start."""
+    prefix = FlowKeys(site.places, view.found.id).prefix + RECORDS.encode()
+    steps = {
+        name: record
+        for name, record in view.records.items()
+        if record.kind in (Kind.STEP, Kind.UNDO) and (record.attempts > 1 or record.error)
+    }
+    newest = list(steps)[-STEPS_MAX:]
+    reads = (_versions(site.client, prefix + name.encode(), steps[name]) for name in newest)
+    versions = dict(zip(newest, await asyncio.gather(*reads), strict=True))
+    return {
+        (short_name(name), record.started_unix_ms): _spans([*versions.get(name, ()), record])
+        for name, record in steps.items()
+    }
+
+
+async def _versions(client: JobClient, key: bytes, shown: Record) -> list[Record]:
+    """Return the last versions of a record up to the attempt of `shown`, oldest first."""
+    found: list[Record] = []
+    try:
+        async with aclosing(versions_of(client, key)) as kvs:
+            async for kv in kvs:
+                record = decode_record(kv.value)
+                if record is None or record.started_unix_ms != shown.started_unix_ms:
+                    break
+                found.append(record)
+                if len(found) == VERSIONS_MAX:
+                    break
+    except Refused as error:
+        if error.code is not ErrorCode.COMPACTED:
+            raise
+    return [each for each in reversed(found) if each.attempts <= shown.attempts]
+
+
+def _spans(versions: Iterable[Record]) -> list[AttemptSpan]:
+    spans, counted, due = [], 0, 0
+    for each in versions:
+        if each.attempts > counted:
+            end, failed = each.ended_unix_ms, each.status is not Status.DONE or bool(each.by)
+            start, due = min(due or each.started_unix_ms, end), each.due_unix_ms or end
+            error = described(each.error) if failed else ""
+            spans.append(AttemptSpan(counted + 1, each.attempts, start, end, due, failed, error))
+            counted = each.attempts
+    return spans
