@@ -5,6 +5,10 @@ from collections.abc import Iterator
 from typing import Any
 
 UNSAFE = {"pickle", "marshal", "shelve", "dill"}
+# Each of these files has one sleep, for a reason other than to wait for something.
+SLEEPS = {
+    "tests/workers/console/shop_runs.py": "sample jobs take time, so that screenshots have bars",
+}
 
 
 def _imported(tree: ast.Module) -> Iterator[str]:
@@ -44,13 +48,13 @@ def test_only_the_zeromq_modules_of_the_transport_import_zmq(sources: list[Any])
 
 def test_no_test_sleeps_to_wait_for_something(sources: list[Any]) -> None:
     found = [
-        f"{source.path}:{line}"
+        (source.path, line)
         for source in sources
         if source.path.startswith("tests/")
         for owner in ("time", "asyncio")
         for line in _calls(source.tree, owner, "sleep")
     ]
-    assert found == []
+    assert sorted(path for path, _ in found) == sorted(SLEEPS), found
 
 
 def test_no_asserted_tuple_and_no_bare_except(sources: list[Any]) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import random
-import threading
 from datetime import date, datetime, timedelta
 from typing import Any, Literal
 from zoneinfo import ZoneInfo
@@ -81,7 +80,7 @@ async def fulfil(flow: AsyncFlow, order: int) -> str:
 
 async def _work_for(seconds: float) -> None:
     """Stand in for real work, so that bars have a length; no test depends on this time."""
-    await asyncio.to_thread(threading.Event().wait, seconds)
+    await asyncio.sleep(seconds)
 
 
 def days_ago(count: int) -> date:
