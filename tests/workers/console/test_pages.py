@@ -206,11 +206,13 @@ def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: 
     puts = [ops.put(own + f"record/0/{n}".encode(), encode_record(r)) for n, r in records.items()]
     served.do(lambda jobs: jobs.client.txn(success=puts))
     page.open(f"{served.address}/jobs/{job_id}")
-    page.wait_for("td", "shop.py:7")
+    page.click(".lane", "charge")
+    page.wait_for(".details", "shop.py:7")
     page.click("button", "Redo")
     page.wait_for("dialog", "Forget charge#1")
     page.click("dialog button", "No, leave it")
-    page.click("button", "Send")
+    page.click(".lane", "Wait for packed")
+    page.confirm("button", "Send")
     wait_for(
         lambda: served.do(lambda jobs: jobs.client.get(jobs.places.signals, prefix=True)).count > 0,
         30,
