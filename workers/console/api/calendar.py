@@ -13,6 +13,7 @@ from coord.workers.schedules.schedule import Rule
 
 HOUR_MS = 3_600_000
 HOURS = 24
+SCHEDULES_MAX = 50  # only for programs that import it; all schedules are listed
 COUNT_MAX = 10  # due times counted in an hour; means "10 or more"
 
 
