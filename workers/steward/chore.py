@@ -213,6 +213,7 @@ def _parts(moves: Sequence[Move], count_max: int = MOVES_MAX) -> Iterator[Sequen
 
 def _size_bytes(move: Move) -> int:
     values = [len(op.value) for op in move.ops if type(op) is Put]
+    values += [_size_bytes(Move(op.compare, op.success)) for op in move.ops if type(op) is Txn]
     return sum(values) + _KEY_BYTES * (len(move.compare) + len(move.ops))
 
 

@@ -185,7 +185,7 @@ def split_oversized(places: KeyLayout, held: HeldJob, settlement: Txn) -> tuple[
         if isinstance(step, Put) and step.key == key and len(step.value) > TWICE_BYTES_MAX:
             steps[at] = ops.put(key, lease=step.lease, ignore_value=True)
             return [step], Txn(settlement.compare, tuple(steps), settlement.failure)
-        if isinstance(step, Txn) and held.job.has_parent:  # the copy has a condition of its own
+        if isinstance(step, Txn):  # the copy may have a condition of its own
             ahead, steps[at] = split_oversized(places, held, step)
             if ahead:
                 rest = Txn(settlement.compare, tuple(steps), settlement.failure)
