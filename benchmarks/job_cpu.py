@@ -50,12 +50,12 @@ def connector() -> Any:
     """Return a function that connects to a store, which does a leader's work but for I/O."""
     from coord.client.client import Client
     from coord.client.settings import Settings
-    from coord.node.refusals import mend_write_frame
     from coord.protocol.frames import Batch, WatchEvents
     from coord.store.sizes import answer_bytes
     from coord.store.watches import WatchIndex, WatchSpec
 
     instant: Any = import_module("coord.testing.instant_node")  # its path in all versions
+    mend_write_frame = import_module("coord.node.refusals").mend_write_frame
     node = instant.InstantNode(lambda: 1)
 
     @cache
@@ -97,7 +97,7 @@ def ignore_load() -> None:
 
 async def serve(options: argparse.Namespace) -> None:
     """Measure one round for each line of input, and print its microseconds for each job."""
-    from job_cpu_app import ARGUMENT, LIMITS, create
+    from job_cpu_app import ARGUMENT, LIMITS, create  # type: ignore[import-not-found]
 
     from coord.workers import Limit
     from coord.workers.limits.store import LimitStore

@@ -8,6 +8,7 @@ import pytest
 
 import coord
 from coord import ops
+from coord.protocol.requests import RangeReply
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import wait_for
 from tests.integration.test_sick_machines import THREE, follow, last_words, shell
@@ -57,6 +58,7 @@ def test_a_member_that_meets_a_damaged_block_stops_and_is_repaired_from_the_othe
         file.write_bytes(bytes(file.stat().st_size))
         with coord.connect(fleet.endpoints(), timeout_ms=30_000) as client:
             read = client.txn(success=[ops.put("a", ""), ops.get("key/", prefix=True)]).replies[1]
+        assert isinstance(read, RangeReply)
         assert [kv.value for kv in read.kvs] == VALUES
         words = last_words(fleet, "n2")
         assert f"of n2 is damaged: {file.name}" in words

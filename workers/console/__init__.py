@@ -3,6 +3,7 @@
 server, application        the HTTP server, and the ASGI application
 api/                       the routes, one module per resource
 v1/, bearer                the API for programs, and its tokens
+idempotency                receipts for the header Idempotency-Key
 pages/, static_files       what the browser runs, and how it is served
 console, responses         what the routes share: stores, request bodies, errors
 coordination/              reads keys, their changes, and locks

@@ -112,7 +112,8 @@ class RequestGuard:
 
 
 def _is_json(headers: Headers) -> bool:
-    return headers.get("content-type", "").partition(";")[0].strip().lower() == "application/json"
+    content_type: str = headers.get("content-type", "")
+    return content_type.partition(";")[0].strip().lower() == "application/json"
 
 
 def is_known_host(host: str, names: Collection[str]) -> bool:

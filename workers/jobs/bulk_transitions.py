@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Column, CompareTarget, ForEach
+from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.order import order_limit
-from coord.workers.jobs.run_info import SCHEDULE_RULE
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128

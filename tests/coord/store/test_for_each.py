@@ -80,13 +80,14 @@ def test_golden_entries_keep_their_bytes_and_their_effect() -> None:
         frames = tuple(map(client_frames.encode, batch.frames))
         assert encode_batch(batch.time_ms, frames, batch.budget).hex() == entry["payload"]
         assert encode(feed.entry(*batch.frames).replies).hex() == entry["replies"]
-    kvs = feed.store.read(Range(b"a", b"z")).kvs
-    assert {kv.key.decode(): kv.value.decode() for kv in kvs} == golden["keys"]
+    found: Any = feed.store.read(Range(b"a", b"z"))
+    assert {kv.key.decode(): kv.value.decode() for kv in found.kvs} == golden["keys"]
 
 
 @pytest.mark.parametrize(("level", "replies"), [(FOR_EACH_LEVEL - 1, 3), (FOR_EACH_LEVEL, 1)])
 def test_the_log_has_the_expansion_until_all_members_know_it(level: int, replies: int) -> None:
     op = ForEach((Column(b"q/", (b"1", b"2", b"3")),))
+    reply: Any
     (reply,) = LoneNode(feature_level=level).write(Txn((), (op,)))
     assert len(reply.replies[0].replies) == replies
 
@@ -102,7 +103,8 @@ def test_the_log_has_the_expansion_until_all_members_know_it(level: int, replies
     ],
 )
 def test_it_has_the_limits_of_its_expansion(ops: list[ForEach], code: ErrorCode) -> None:
-    assert LoneNode().write(Txn((), tuple(ops)))[0].code == code
+    refusal: Any = LoneNode().write(Txn((), tuple(ops)))[0]
+    assert refusal.code == code
 
 
 @pytest.mark.parametrize(
@@ -116,6 +118,6 @@ def test_it_has_the_limits_of_its_expansion(ops: list[ForEach], code: ErrorCode)
     ],
 )
 def test_what_has_no_expansion_is_malformed(fields: list[object], cause: str) -> None:
-    refusal = explain_write(encode([4, [], [[15, *fields]]]))
+    refusal: Any = explain_write(encode([4, [], [[15, *fields]]]))
     assert refusal.code == ErrorCode.MALFORMED
     assert cause in refusal.detail

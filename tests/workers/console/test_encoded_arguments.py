@@ -11,6 +11,7 @@ pytestmark = [*IN_BROWSER, pytest.mark.slow]
 
 def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, tmp_path, page):
     args = {"text": "Sale", "audience": "staff", "api_key": "old", "dry_run": True}
+    assert app.codecs is not None
     job = Job("announce", app.codecs.encode_args("announce", args))
     with serving(endpoints, tmp_path, options=["--app", APP]) as served:
         schedule = Schedule("s", job, Cron("@yearly"))

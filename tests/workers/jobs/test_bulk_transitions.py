@@ -81,7 +81,8 @@ async def test_an_admission_in_bulk_yields_to_what_came_first(
     race: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = JobWorld()
-    jobs, limits = (kind(world.client, PLACES, world.timer) for kind in (JobStore, LimitStore))
+    jobs = JobStore(world.client, PLACES, world.timer)
+    limits = LimitStore(world.client, PLACES, world.timer)
     await limits.set("a", Limit(20))
     ids = await jobs.enqueue_many([NewJob("q", Job("f", limits=("a",)))] * 30)
     steward = world.cluster.client()

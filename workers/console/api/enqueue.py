@@ -14,8 +14,8 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
+from coord.workers.console.idempotency import Receipts, enqueue_once
 from coord.workers.console.responses import post, read_body
-from coord.workers.console.v1.idempotency import Receipts, enqueue_once
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import split_encoded
 from coord.workers.jobs.enqueue import enqueuing

@@ -3,6 +3,5 @@
 jobs, job_results, pipelines, backfills  the operations, each module with a list `OPERATIONS`
 operation                                how a typed function becomes an operation
 options                                  the table of job options, as a request body
-idempotency                              receipts for the header Idempotency-Key
 openapi, routes                          the description and the routes of all operations
 """

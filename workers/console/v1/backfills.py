@@ -8,7 +8,7 @@ from starlette.requests import Request
 
 from coord.workers.console.api.runs import PAGE_RUNS, RUNS_MAX
 from coord.workers.console.console import console_of
-from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, write_once
+from coord.workers.console.idempotency import IdempotencyKey, Receipts, write_once
 from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.names import check_name

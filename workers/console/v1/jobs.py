@@ -10,7 +10,7 @@ from starlette.requests import Request
 from coord.workers.console.api.enqueue import StartBody, enqueue_jobs
 from coord.workers.console.api.flows import SignalBody, send_signal
 from coord.workers.console.console import console_of
-from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, write_once
+from coord.workers.console.idempotency import IdempotencyKey, Receipts, write_once
 from coord.workers.console.v1.job_results import Id, JobState
 from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation
 from coord.workers.console.v1.options import Options

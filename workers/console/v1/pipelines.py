@@ -13,7 +13,7 @@ from coord.workers.app.catalog import read_catalog
 from coord.workers.app.pipeline_data import pipeline_from
 from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
-from coord.workers.console.v1.idempotency import IdempotencyKey, Receipts, created_id, write_once
+from coord.workers.console.idempotency import IdempotencyKey, Receipts, created_id, write_once
 from coord.workers.console.v1.job_results import decoding_codecs, explaining_codecs, json_value
 from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation, Wait
 from coord.workers.interfaces import JobClient

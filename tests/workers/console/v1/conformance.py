@@ -24,7 +24,7 @@ def main(program: str, *options: str) -> int:
         config = Path(__file__).with_name("schemathesis.toml")
         command = [Path(program).absolute(), "--config-file", config, "run", "--checks", "all"]
         command += ["-H", f"Authorization: {bearer}", f"{served.address}/api/v1/openapi.json"]
-        code = subprocess.run([*command, *options], cwd=folder, check=False).returncode
+        code = subprocess.run([*map(str, command), *options], cwd=folder, check=False).returncode
         sys.stderr.write(Path(folder, "log").read_text())
         return code
 

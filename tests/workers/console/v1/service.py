@@ -7,6 +7,7 @@ import sys
 from contextlib import contextmanager
 
 import coord
+from coord.client.credentials import Access
 from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Encryption, Flow, roles
@@ -14,7 +15,7 @@ from examples.typescript import orders
 
 SPACE = "shop/"
 APP = f"{__name__}:app"
-ROOT = {"user": "root", "password": ROOT_PASSWORD}
+ROOT: Access = {"user": "root", "password": ROOT_PASSWORD}
 ROLES = {
     "viewer": roles.viewer(SPACE.encode()),
     "enqueuer": roles.enqueuer(SPACE.encode()),
