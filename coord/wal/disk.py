@@ -7,7 +7,6 @@ lock.
 """
 
 import errno
-import fcntl
 import os
 import secrets
 import sys
@@ -317,7 +316,7 @@ class RealDisk:
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
         fd = os.open(LOCK_NAME, flags, 0o600, dir_fd=self._fd)
         try:
-            _take_lock(fd, fcntl.LOCK_EX, self._path)
+            _take_lock(fd, self._path, is_exclusive=True)
         except BaseException:
             os.close(fd)
             raise
@@ -378,7 +377,7 @@ class ReadOnlyDisk(PathDisk):
         fd = os.open(os.path.join(directory, LOCK_NAME), os.O_RDONLY | os.O_CLOEXEC)
         try:
             # Shared: several may read at a time.
-            _take_lock(fd, fcntl.LOCK_SH, directory)
+            _take_lock(fd, directory, is_exclusive=False)
         except BaseException:
             os.close(fd)
             raise
@@ -391,12 +390,15 @@ class ReadOnlyDisk(PathDisk):
             self._lock_fd = -1
 
 
-def _take_lock(fd: int, kind: int, path: str) -> None:
+def _take_lock(fd: int, path: str, *, is_exclusive: bool) -> None:
     """Lock an open file.
 
     Raises:
         Unavailable: another process has it.
     """
+    import fcntl  # not on Windows, where the commands for backups import this module
+
+    kind = fcntl.LOCK_EX if is_exclusive else fcntl.LOCK_SH
     try:
         fcntl.flock(fd, kind | fcntl.LOCK_NB)
     except OSError as error:
