@@ -212,6 +212,11 @@ def test_examples_run_on_roles_and_users(line, member, shell):
     shell(line)
 
 
+@pytest.mark.parametrize("lines", [claim("token")])
+def test_examples_run_on_tokens(lines, member, shell):
+    assert "checkout" in shell("user add shop --no-password", *lines)
+
+
 @examples("auth")
 def test_examples_run_on_log_ins(line, member, shell, tmp_path, monkeypatch):
     with started_cluster(tmp_path, nodes=1) as own:

@@ -189,6 +189,14 @@ def test_log_ins_can_be_switched_on(lines, tmp_path, monkeypatch):
         lines.run()
 
 
+@pytest.mark.integration
+@runs("docs/http-api.md")
+def test_a_program_gets_its_token(lines, tmp_path, monkeypatch):
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
+        lines.run()
+
+
 @runs(*sorted(UNCLAIMED))
 def test_the_commands_of_other_pages_succeed(page, lines):
     lines.run()

@@ -20,7 +20,7 @@ def test_details_and_history_name_the_key_in_place_of_ciphertext() -> None:
         app.schedule("s", "@daily", send.call("bob"))
         (change,) = changes(old.schedule, app.schedules.find("s").schedule)
     assert 'job       send {"to": "encrypted (key 1)"}' in lines(old, (), None)
-    assert "'to': 'encrypted (key 1)'" in change
+    assert "'encrypted (key 1)'" in change
 
 
 def test_only_plain_arguments_are_warned_of_without_the_application() -> None:

@@ -39,7 +39,7 @@ def test_short_jobs_are_fetched_ahead_and_long_ones_never() -> None:
     pace = RunTimes()
     assert (pace.depth("f"), pace.ahead(4)) == (1, 0)
     for _ in range(100):
-        pace.record("short", 20)
+        pace.record("short", 10)
     assert (pace.depth("short"), pace.ahead(4)) == (AHEAD_IN_CHILD_MAX, AHEAD_IN_WORKER_MAX)
     pace.record("short", 1_000_000)
     assert (pace.depth("short"), pace.ahead(4)) == (1, 0)

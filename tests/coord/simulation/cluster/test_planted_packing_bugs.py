@@ -50,7 +50,7 @@ def test_ranges_without_packed_keys_are_noticed(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_snapshot_that_forgets_packed_keys_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(PackedKeys, "restored", lambda *_: PackedKeys())
+    monkeypatch.setattr(PackedKeys, "of_pages", lambda _pages, _counts, cache: PackedKeys(cache))
     with pytest.raises(Violation, match="store"):
         _run_worlds()
 
