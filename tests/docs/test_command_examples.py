@@ -213,8 +213,10 @@ def test_examples_run_on_roles_and_users(line, member, shell):
 
 
 @pytest.mark.parametrize("lines", [claim("token")])
-def test_examples_run_on_tokens(lines, member, shell):
-    assert "checkout" in shell("user add shop --no-password", *lines)
+def test_examples_run_on_tokens(lines, shell, tmp_path, monkeypatch):
+    with started_cluster(tmp_path, nodes=1) as own:
+        monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
+        assert "checkout" in shell("user add shop --no-password", *lines)
 
 
 @examples("auth")
