@@ -12,7 +12,7 @@ import re
 import struct
 import weakref
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from coord.errors import Corruption
 from coord.protocol.parts import PART_HEADER_BYTES, DamagedPart
@@ -100,6 +100,12 @@ class OpenPartFile:
         stop = min(offset + size_bytes, self.size_bytes)
         self.verify(offset, stop)
         return self._file.read(offset, stop - offset)
+
+
+def verify_files(files: Mapping[int, OpenPartFile]) -> None:
+    """Check every part of these files; raise Corruption, with file and offset, for damage."""
+    for file in files.values():
+        file.verify(0, file.size_bytes)
 
 
 def open_parts(disk: ReadableDisk, sizes: PartSizes) -> dict[int, OpenPartFile]:

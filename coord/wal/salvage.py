@@ -18,7 +18,7 @@ from coord.wal.disk import ReadableDisk, read_file
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.items import Item, Marked, SnapshotMark, decode_items
-from coord.wal.part_files import OpenPartFile, open_parts, part_name
+from coord.wal.part_files import OpenPartFile, open_parts, part_name, verify_files
 from coord.wal.reader import read_first_head
 from coord.wal.segment import find_records, segment_name, segment_numbers
 from coord.wal.snapshot import read_chunks, read_digest, read_head
@@ -112,8 +112,8 @@ def _whole_snapshots(disk: ReadableDisk, checks_parts: bool) -> Iterator[tuple[i
                 head = read_head(file)
                 for _ in read_chunks(file):
                     pass
-                for part in open_parts(disk, head.parts if checks_parts else ()).values():
-                    part.verify(0, part.size_bytes)
+                if checks_parts:
+                    verify_files(open_parts(disk, head.parts))
                 mark = SnapshotMark(head.meta, file.size_bytes, read_digest(file), name)
                 yield head.cluster, mark
 

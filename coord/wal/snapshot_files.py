@@ -28,7 +28,14 @@ from coord.wal.disk import Disk, File, ReadableDisk, ReadableFile, is_full
 from coord.wal.identity import Identity
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
-from coord.wal.part_files import NewPartFiles, OpenPartFile, is_part_name, open_parts, part_name
+from coord.wal.part_files import (
+    NewPartFiles,
+    OpenPartFile,
+    is_part_name,
+    open_parts,
+    part_name,
+    verify_files,
+)
 from coord.wal.snapshot import (
     PARTS_VERSION,
     SYNC_STEP_BYTES,
@@ -353,8 +360,7 @@ class SnapshotFiles:
                 return False
             for _ in read_chunks(receiving.file):
                 pass
-            for part in parts.values():
-                part.verify(0, part.size_bytes)
+            verify_files(parts)
         except Corruption:
             return False
         return True

@@ -25,6 +25,7 @@ from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.origin import Origin, read_origin
+from coord.wal.part_files import verify_files
 from coord.wal.reader import read_log
 from coord.wal.salvage import Salvaged, remaining_parts, salvage
 from coord.wal.segment import segment_name, segment_numbers
@@ -75,8 +76,8 @@ def read_offline(folder: Path) -> OfflineMember:
         if not numbers:
             raise Corruption(f"{segment_name(1)}: the log is missing")
         image = read_log(disk, identity, log, numbers).image
-        for part in parts_of(disk, image.mark).values() if image.mark is not None else ():
-            part.verify(0, part.size_bytes)
+        if image.mark is not None:
+            verify_files(parts_of(disk, image.mark))
         written_s = (folder / segment_name(numbers[-1])).stat().st_mtime
         return _described(disk, identity.cluster, origin, image, written_s)
 
