@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from coord.testing import started_cluster
 from coord.workers import App
 from tests.docs.stubs import job
 
@@ -43,3 +44,12 @@ def isolated(tmp_path, monkeypatch) -> None:
     for variable in [each for each in os.environ if each.startswith("COORD_")]:
         monkeypatch.delenv(variable)
     monkeypatch.setenv("COORD_ENDPOINTS", "required")
+
+
+@pytest.fixture
+def own_cluster(isolated, tmp_path, monkeypatch):
+    """Send commands to a new cluster of one member, where passwords are quick to hash."""
+    monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
+        yield cluster

@@ -85,8 +85,7 @@ def cluster(tmp_path_factory):
 def member(cluster, monkeypatch):
     monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
     monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
-    for user in ("root", "worker"):
-        Path(f"{user}.password").write_text("password")
+    Path("worker.password").write_text("password")
 
 
 @examples("job (answer|find|history|redo|resolve|signal|state|stream)")
@@ -213,26 +212,22 @@ def test_examples_run_on_roles_and_users(line, member, shell):
 
 
 @pytest.mark.parametrize("lines", [claim("token")])
-def test_examples_run_on_tokens(lines, shell, tmp_path, monkeypatch):
-    with started_cluster(tmp_path, nodes=1) as own:
-        monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
-        assert "checkout" in shell("user add shop --no-password", *lines)
+def test_examples_run_on_tokens(lines, own_cluster, shell):
+    assert "checkout" in shell("user add shop --no-password", *lines)
 
 
 @examples("auth")
-def test_examples_run_on_log_ins(line, member, shell, tmp_path, monkeypatch):
-    with started_cluster(tmp_path, nodes=1) as own:
-        monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
-        shell("user add root --role root")
-        if "--user" in line:
-            monkeypatch.setenv("COORD_PASSWORD_FILE", "root.password")
-        shell(*["auth enable --user root"] * ("disable" in line), line)
+def test_examples_run_on_log_ins(line, own_cluster, shell, monkeypatch):
+    Path("root.password").write_text("password")
+    shell("user add root --role root")
+    if "--user" in line:
+        monkeypatch.setenv("COORD_PASSWORD_FILE", "root.password")
+    shell(*["auth enable --user root"] * ("disable" in line), line)
 
 
 @examples("compact")
-def test_examples_run_on_a_long_history(line, shell, tmp_path, monkeypatch):
-    with started_cluster(tmp_path, nodes=1) as own, coord.connect(own.endpoints) as client:
-        monkeypatch.setenv("COORD_ENDPOINTS", own.endpoints)
+def test_examples_run_on_a_long_history(line, own_cluster, shell):
+    with coord.connect(own_cluster.endpoints) as client:
         for _ in range(1200):
             client.put("greeting", "hello")
         shell(line)

@@ -13,7 +13,6 @@ from pathlib import Path
 import click
 import pytest
 
-from coord.testing import started_cluster
 from coord.workers import App, Flow, State
 from tests.docs.command_lines import CommandLines, command_lines, parse
 from tests.docs.pages import ROOT, TUTORIALS, blocks
@@ -177,24 +176,19 @@ def test_a_schedule_of_beat_can_be_edited(page, lines, shop):
 
 @pytest.mark.integration
 @runs("docs/users.md", "docs/kubernetes.md")
-def test_log_ins_can_be_switched_on(lines, tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
+def test_log_ins_can_be_switched_on(lines, own_cluster, monkeypatch):
     for user in ("root", "kube-apiserver"):
         Path(f"{user}.password").write_text("password")
-    with started_cluster(tmp_path, nodes=1) as cluster:
-        monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
-        lines.run("auth enable")
-        monkeypatch.setenv("COORD_USER", "root")
-        monkeypatch.setenv("COORD_PASSWORD_FILE", "root.password")
-        lines.run()
+    lines.run("auth enable")
+    monkeypatch.setenv("COORD_USER", "root")
+    monkeypatch.setenv("COORD_PASSWORD_FILE", "root.password")
+    lines.run()
 
 
 @pytest.mark.integration
 @runs("docs/http-api.md")
-def test_a_program_gets_its_token(lines, tmp_path, monkeypatch):
-    with started_cluster(tmp_path, nodes=1) as cluster:
-        monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
-        lines.run()
+def test_a_program_gets_its_token(lines, own_cluster):
+    lines.run()
 
 
 @runs(*sorted(UNCLAIMED))

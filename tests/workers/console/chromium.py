@@ -82,6 +82,11 @@ class Page:
         """Run a script in the page and return its result."""
         return self._ask("execute/sync", script=script, args=arguments)
 
+    def run_with_module(self, name: str, body: str, *arguments: Any) -> Any:
+        """Like `run`, with a script of the console as `module`."""
+        url = f'document.querySelector("script").src.replace("main.js", "{name}")'
+        return self.run(f"return import({url}).then((module) => {{ {body} }});", *arguments)
+
     def evaluate(self, source: str) -> None:
         """Run a script regardless of the content security policy of the page."""
         self._tell("Runtime.evaluate", expression=source)

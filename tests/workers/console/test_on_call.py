@@ -21,11 +21,9 @@ def texts(page, selector):
 
 def in_module(page, name, expression, argument):
     """Return an expression about `module` and `argument`."""
-    script = f"""
-        const [argument] = arguments;
-        const url = document.querySelector("script").src.replace("main.js", "{name}");
-        return import(url).then((module) => {expression});"""
-    return page.run(script, argument)
+    return page.run_with_module(
+        name, f"const [argument] = arguments; return ({expression});", argument
+    )
 
 
 def test_four_clicks_lead_from_an_alert_to_its_cause_and_a_retry(served, page):

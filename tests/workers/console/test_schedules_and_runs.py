@@ -39,9 +39,7 @@ def schedules(shop, method, argument):
 def with_module(page, shop, name, body, argument=None):
     """Run JavaScript that has a script of the console as `module`."""
     page.open(f"{shop.address}/gates")
-    script = f"""const url = document.querySelector("script").src.replace("main.js", "{name}");
-        return import(url).then((module) => {{ {body} }});"""
-    return page.run(script, argument)
+    return page.run_with_module(name, body, argument)
 
 
 def test_a_push_is_moved_to_tuesdays_at_five(shop, page):
