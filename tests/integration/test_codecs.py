@@ -22,6 +22,10 @@ def charge(card: str) -> None:
     print("charging", card)
     raise ValueError(card)
 
+@app.job
+def saved_card() -> dict[str, str]:
+    return {"card": "4111-1111-1111-1111"}
+
 if __name__ == "__main__":
     print(charge.enqueue(sys.argv[1]).id)
 """
@@ -42,11 +46,14 @@ def test_no_file_of_a_member_has_the_secret_and_the_application_shows_it(tmp_pat
             )
 
         job = python(f"shop.py {SECRET}").strip()
+        done = python("-m coord.cli job submit saved_card -A shop:app").strip()
         python("-m coord.cli worker start -A shop:app -c 1 --until-empty")
         python("-m coord.cli snapshot save members/saved")
         hidden = python(f"-m coord.cli job show {job}")
         shown = python(f"-m coord.cli job show {job} -A shop:app")
         logs = python(f"-m coord.cli job logs {job} -A shop:app")
+        with pytest.raises(subprocess.CalledProcessError) as waited:
+            python(f"-m coord.cli job wait {job} {done} -A shop:app")
         rows = json.loads(python("-m coord.cli job codecs -w json"))
     files = [each for each in (tmp_path / "members").rglob("*") if each.is_file()]
     stored = b"".join(each.read_bytes() for each in files)
@@ -54,5 +61,8 @@ def test_no_file_of_a_member_has_the_secret_and_the_application_shows_it(tmp_pat
     assert SECRET.encode() not in stored + hidden.encode()
     assert f"ValueError: {SECRET}" in shown
     assert f"charging {SECRET}" in logs
+    outcomes = dict(line.split(" ", 1) for line in waited.value.output.splitlines())
+    assert json.loads(outcomes[done]) == {"card": SECRET}
+    assert SECRET in outcomes[job]
     assert {row["meaning"] for row in rows} == {"encrypted (key 7)"}
     assert [row["records"] for row in rows if row["where"] == "dead"] == [1]

@@ -1,4 +1,4 @@
-"""`coord job codecs`, and the decoding for `coord job show`."""
+"""`coord job codecs`, and the decoding for `coord job show` and `wait`."""
 
 from collections import Counter
 
@@ -11,7 +11,7 @@ from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.ops import prefix_end
 from coord.recipes.parts.paging import read_page
-from coord.workers.codecs.chain import RESULT
+from coord.workers.codecs.chain import RESULT, Codecs
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.encoded import ENCODED, START, codecs_text, is_encoded
 from coord.workers.jobs.job import Job, JobOutcome, plain_result
@@ -52,6 +52,15 @@ async def codecs(store: JobStore, form: Format) -> None:
         print_table(columns, rows)
 
 
+def decoded_outcome(ending: JobOutcome, chain: Codecs) -> JobOutcome:
+    """Return an outcome with its result, cause and log decoded; errors as for `decoded`."""
+    if is_encoded(result := plain_result(ending)):
+        plain = chain.decode(ending.name, RESULT, result)
+        ending = replace(ending, result=msgspec.Raw(msgspec.json.encode(plain)))
+    cause, log = (chain.decode_output(ending.name, text) for text in (ending.cause, ending.log))
+    return replace(ending, cause=cause, log=log)
+
+
 def decoded(found: JobStatus, app: str | None) -> JobStatus:
     """Return a job as the codecs of an application decode it.
 
@@ -72,10 +81,7 @@ def decoded(found: JobStatus, app: str | None) -> JobStatus:
         known = replace(known, args=args, history=history)
         if isinstance(known, Job):
             return known
-        if is_encoded(result := plain_result(known)):
-            plain = chain.decode(known.name, RESULT, result)
-            known = replace(known, result=msgspec.Raw(msgspec.json.encode(plain)))
-        return replace(known, **texts(known.cause, known.log))
+        return decoded_outcome(known, chain)
 
     def texts(cause: str, log: str) -> dict[str, str]:
         decode = chain.decode_output

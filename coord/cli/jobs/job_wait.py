@@ -3,17 +3,21 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any
 
 import click
 
 from coord.cli.arguments import SECONDS
+from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.bars import Bars, bars_for
+from coord.cli.jobs.job_codecs import decoded_outcome
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.process.text_files import read_text_input
 from coord.recipes.progress import Board
+from coord.workers.codecs.chain import unblocking
 from coord.workers.errors import JobFailed
 from coord.workers.jobs.job import JobId, JobOutcome, plain_result
 from coord.workers.jobs.states import State
@@ -63,6 +67,7 @@ class _Waiting:
         self._store = store
         self._form = form
         self._ids = ids
+        self._codecs = named_codecs()
         self._failed: list[tuple[JobId, JobOutcome]] = []
         self._held_back: list[tuple[JobId, JobOutcome]] | None = None
         self.open = set(ids)
@@ -107,6 +112,8 @@ class _Waiting:
 
     async def _one(self, job_id: JobId, bars: Bars | None) -> None:
         ending = await self._store.wait(job_id)
+        if self._codecs is not None:
+            ending = await unblocking(self._codecs, partial(decoded_outcome, ending, self._codecs))
         self.open.discard(job_id)
         if ending.state is not State.DONE:
             self._failed.append((job_id, ending))
