@@ -5,7 +5,7 @@ import logging
 import threading
 import uuid
 from collections.abc import Iterator, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, ClassVar
 
@@ -195,7 +195,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             TypeError, ValueError: JSON cannot hold an argument.
         """
         options = self._options_of(task)
-        at = options.at and round(options.at.timestamp() * 1000)
+        at = options.at and _exact_unix_ms(options.at)
         using = {"priority": task.priority, "run_after_unix_ms": at}
         using = {name: value for name, value in using.items() if value}
         stored = {"args": normalize_json(list(args)), "kwargs": normalize_json(kwargs)}
@@ -426,6 +426,11 @@ async def _job_id(app: App, result_id: str) -> JobId | None:
         return JobId.parse(result_id)
     except Misuse:
         return None
+
+
+def _exact_unix_ms(at: datetime) -> float:
+    """Keep microseconds as a fraction, because Django compares results by their `run_after` too."""
+    return round(at.timestamp() * 1000, 3 if at.microsecond % 1000 else None)
 
 
 def _check_queue(name: str) -> None:

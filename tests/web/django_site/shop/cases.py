@@ -104,6 +104,12 @@ class Results(InKit, SimpleTestCase):
             assert logs.records[0].exc_info[0] is kind
             assert tasks.fail.get_result(result.id).args == [how]
 
+    def test_a_result_keeps_the_microseconds_of_run_after(self):
+        for microseconds in (0, 1, 131_835, 999_999):
+            at = START + timedelta(days=1, microseconds=microseconds)
+            result = tasks.echo.using(run_after=at).enqueue()
+            assert tasks.echo.get_result(result.id) == result
+
     def test_a_cancelled_task_has_failed_with_its_reason(self):
         result = tasks.echo.using(run_after=timedelta(days=1)).enqueue()
         get_app().jobs.cancel(result.id, "not needed")
