@@ -107,6 +107,33 @@ def test_an_isolated_role_uses_only_the_names_of_its_queues(endpoints, shared, o
         assert second.cancel() is State.CANCELLED
 
 
+@pytest.mark.parametrize(
+    ("options", "ending"),
+    [
+        ({"queue": "pay"}, "job send: this user may not enqueue into the queue 'pay'"),
+        ({"queue": "pay", "delay": 60, "group": "g"}, "into the queue 'pay'"),
+        ({"unique": Unique()}, "use Unique(per_queue=True)"),
+        ({"order": "account.9"}, "begin it with 'mail:'"),
+        ({"group": "payouts"}, "begin the name with 'mail:'"),
+    ],
+)
+def test_a_refused_enqueue_names_its_cause(endpoints, options, ending):
+    with App(endpoints, user="isolated", password="isolated") as app:
+        send = app.job(name="send", queue="mail")(lambda: None)
+        wrong = send.options(**options)
+        for attempt in (wrong.enqueue, lambda: app.enqueue_many([send.call(), wrong.call()])):
+            with pytest.raises(Refused, match="permission denied: isolated needs") as refused:
+                attempt()
+            assert str(refused.value).endswith(ending)
+
+
+def test_a_refusal_for_a_limit_does_not_blame_the_group(endpoints):
+    with App(endpoints, user="web", password="web") as app:
+        send = app.job(name="send", queue="mail", group="g", limits=["bank"])(lambda: None)
+        with pytest.raises(Refused, match=r"limit/bank/[^;]*$"):
+            send.enqueue()
+
+
 def test_an_isolated_role_cannot_have_workers_use_shared_names_for_it(endpoints):
     with App(endpoints, user="isolated", password="isolated") as app:
 

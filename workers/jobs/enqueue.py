@@ -38,6 +38,7 @@ from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_d
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
 from coord.workers.jobs.features import Feature
+from coord.workers.jobs.isolation import explain_denial
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
 from coord.workers.jobs.lookup import JobStatus, find, find_surely, range_replies
@@ -68,6 +69,7 @@ async def enqueue(site: Site, new: NewJob) -> JobId:
         try:
             new, job_id = await try_enqueue(site, new)
         except NotDone as error:
+            explain_denial(error, site.places, (new,))
             waiting = waiting or RoomWait(site.timer)
             await waiting.pause(error, new.quota_wait_ms)
             continue
@@ -482,6 +484,7 @@ class _Batch:
                 self._site.quotas.txn(news, move.compare, move.ops, obstacles)
             )
         except NotDone as error:
+            explain_denial(error, self._site.places, news)
             await self._await_room(chunk, error)
             return True
         self._waiting = RoomWait(self._site.timer)

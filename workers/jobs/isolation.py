@@ -6,8 +6,13 @@ queue. Members restrict an isolated role to such names by their prefix; a progra
 behalf of others asks `shared_name`.
 """
 
+from collections.abc import Iterable
+
+from coord.errors import CoordError, ErrorCode
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.jobs.new_job import NewJob
 
 
 def shared_name(queue: str, job: Job) -> str:
@@ -21,3 +26,20 @@ def shared_name(queue: str, job: Job) -> str:
         if any(each.startswith(kind) and not each.startswith(kind + own) for each in job.limits):
             return f"its order key is shared with other queues; begin it with {own!r}"
     return ""
+
+
+def explain_denial(error: CoordError, places: KeyLayout, news: Iterable[NewJob]) -> None:
+    """Add the job and the cause to a "permission denied", in which a member names only a key."""
+    if error.code is not ErrorCode.PERMISSION_DENIED:
+        return
+    message = str(error).encode()
+    built_in = (places.limits + kind.encode() for kind in BUILT_IN_LIMITS)
+    is_about_name = any(prefix in message for prefix in (places.uniques, places.groups, *built_in))
+    for new in news:
+        if places.queue(new.queue).prefix in message:
+            cause = f"this user may not enqueue into the queue {new.queue!r}"
+        else:
+            cause = shared_name(new.queue, new.job) if is_about_name else ""
+        if cause:
+            error.args = (f"{error}; job {new.job.name}: {cause}",)
+            return
