@@ -128,6 +128,8 @@ class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10
     """Digest of the data with which it would start a cluster; see Origin."""
     start_revision: int = 0
     """The lowest revision at which that cluster may start; 0: the one in the data."""
+    level: int = 0
+    """The sender's FEATURE_LEVEL; 0 from versions before 0.4.0."""
 
 
 class JoinDecision(IntEnum):

@@ -23,6 +23,7 @@ import attrs
 
 from coord.errors import ProtocolError
 from coord.node.peers import (
+    FEATURE_LEVEL,
     Introduce,
     JoinDecision,
     JoinReply,
@@ -330,6 +331,7 @@ class Bootstrap:
             is_observer=me.is_observer,
             seed=self._drawn.seed,
             start_revision=self._lowest_revision,
+            level=FEATURE_LEVEL,
         )
         payload = peer_frames.encode(request)
         for link in self._links:

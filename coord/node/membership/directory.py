@@ -6,11 +6,12 @@ member that has moved may become leader before its followers have the list with 
 they must be able to answer.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from coord.node.membership.connectivity import Connectivity
 from coord.node.memory_plan import MemoryAlarm
 from coord.node.peers import (
+    BUDGET_LEVEL,
     DEGRADATION_LEVEL,
     DIRECTORY_LEVEL,
     FEATURE_LEVEL,
@@ -46,6 +47,9 @@ class Directory:
         self._etcd_urls: dict[int, tuple[str, ...]] = {}
         self.own_level = min(settings.feature_level or FEATURE_LEVEL, FEATURE_LEVEL)
         """The feature level that this node announces."""
+        self.used_level: Callable[[], int] = lambda: 0
+        """Returns the level that this node's data needs, and that all members therefore had."""
+        self._expects_member = False
         self._levels = {self._own: self.own_level}
         self._versions = {self._own: VERSION}
         self.troubles: dict[int, Degradation] = {}
@@ -70,6 +74,7 @@ class Directory:
         if self._own not in all_nodes(members) and not leaving:
             return
         before = self._members
+        self._expects_member = not all(member.node for member in members.directory)
         if members.directory:
             listed = (*members.directory, *leaving)
             self._members = {member.node: member for member in listed if member.node}
@@ -179,7 +184,10 @@ class Directory:
         """Whether all members support an edition; None if that depends on some not heard yet."""
         if any(self._levels.get(node, level) < level for node in self._members):
             return False
-        return True if self.all_introduced else None
+        # During an upgrade, a member that is being replaced may return with the old version.
+        may_be_old = self._expects_member and self.used_level() < BUDGET_LEVEL <= level
+        is_known = (self.all_introduced and not may_be_old) or level <= self.used_level()
+        return is_known or None
 
     def explain_outdated(self, names: Collection[str]) -> str:
         """Return what to do about the members in `outdated`; empty for none."""

@@ -40,6 +40,7 @@ class Group:
     ) -> None:
         """Connect to the other members; see Node for `accepts` and `etcd_urls`."""
         self.directory = directory
+        directory.used_level = replica.used_level
         self.duties = HealthPolicy(settings, consensus, directory, report)
         self.members = Members(settings, consensus, replica.applying, directory, peers, report)
         self.memory = MemoryPolicy(settings, consensus, replica.applying, directory, report)

@@ -20,6 +20,7 @@ from coord.node.membership.member_changes import Health
 from coord.node.membership.non_members import NonMembers
 from coord.node.membership.silence import SilenceLog
 from coord.node.peers import (
+    BUDGET_LEVEL,
     ExitNotice,
     Introduce,
     JoinDecision,
@@ -48,6 +49,7 @@ from coord.raft.messages import Member, Membership, ProposeMembership
 from coord.raft.progress import Progress, ProgressState
 from coord.transport.addresses import secured
 from coord.transport.base import PeerTransport, TransportError
+from coord.version import VERSION
 
 _GUEST_MS = 10_000.0  # how long a link to a non-member is kept after an answer
 _GUESTS_MAX = 16
@@ -531,6 +533,11 @@ class Members:
             )
         if approval := self._missing_approval(request, held):
             return JoinDecision.WAIT, approval
+        if request.level < BUDGET_LEVEL and self._directory.all_support(BUDGET_LEVEL):
+            return JoinDecision.REFUSED, (
+                f"this cluster uses formats that the version of {request.name} cannot read: "
+                f"upgrade it to coord {VERSION} and start it again"
+            )
         return self._admit(request, held)
 
     def _missing_approval(self, request: JoinRequest, expected: Member | None) -> str:

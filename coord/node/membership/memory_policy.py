@@ -53,9 +53,7 @@ class MemoryPolicy:
     @property
     def budget(self) -> Budget | None:
         """The budget of the next entry; None unless all members know budgets."""
-        is_known = self._directory.all_support(BUDGET_LEVEL)
-        # While a member has not been heard, the log tells what an earlier leader has found.
-        if not (self._applier.has_budgets if is_known is None else is_known):
+        if not self._directory.all_support(BUDGET_LEVEL):
             return None
         # Expired keys enter the history.
         if self.plan.budget and self.alarm is MemoryAlarm.EXHAUSTED:

@@ -4,6 +4,7 @@ from sys import maxsize
 
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
+from coord.node.peers import BUDGET_LEVEL, PARTS_LEVEL
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
@@ -64,6 +65,12 @@ class Replica:
         """Whether there is more to do without new input."""
         has_chores = self._more_to_tidy or self._packing.steps > 0
         return self.applying.backlog or self.saving.can_go_on or has_chores
+
+    def used_level(self) -> int:
+        """Return the feature level of the snapshot and the log; 0 if 0.3.0 can read both."""
+        if self.saving.is_incremental:
+            return PARTS_LEVEL
+        return BUDGET_LEVEL if self.applying.has_budgets else 0
 
     def needs_ticks(self, until_ms: float) -> bool:
         """Whether ticks pace some work now, or a lease may end before this local time."""

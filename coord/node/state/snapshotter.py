@@ -99,6 +99,11 @@ class Snapshotter:
         return is_wanted and self._storage.saving_backlog_bytes < _BACKLOG_BYTES_MAX
 
     @property
+    def is_incremental(self) -> bool:
+        """Whether the newest snapshot has part files."""
+        return self._format is _Format.INCREMENTAL
+
+    @property
     def _newest_index(self) -> int:
         return self._newest.index if self._newest is not None else 0
 

@@ -19,7 +19,7 @@ from coord.auth.records import (
 )
 from coord.auth.rules import RULES
 from coord.errors import ErrorCode
-from coord.node.peers import Forward, JoinReply, JoinRequest
+from coord.node.peers import FEATURE_LEVEL, Forward, JoinReply, JoinRequest
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import (
     Challenge,
@@ -364,7 +364,9 @@ def test_a_refused_log_in_is_logged_with_its_address_and_only_a_known_name(typed
 def _joins(node: GuardedNode, address: str) -> bool:
     members, peers = node.node._group.members, RecordingPeers()
     members._peers = peers
-    members.on_peer_frame(JoinRequest(0, 0, 99, 0, "n2", address, ""), node.clock.now_ms())
+    members.on_peer_frame(
+        JoinRequest(0, 0, 99, 0, "n2", address, "", level=FEATURE_LEVEL), node.clock.now_ms()
+    )
     (reply,) = peers.sent
     assert isinstance(reply, JoinReply)
     is_member = 99 in node.node.core.membership.learners

@@ -1,10 +1,17 @@
 """Changes of members: what the leader says of them before and after they are committed."""
 
 from coord.errors import ErrorCode
-from coord.node.peers import JoinDecision, JoinReply, JoinRequest, peer_frames
+from coord.node.peers import (
+    FEATURE_LEVEL,
+    PACKED_LEVEL,
+    JoinDecision,
+    JoinReply,
+    JoinRequest,
+    peer_frames,
+)
 from coord.protocol.frames import HelloReply, ReadFrame, ReadReply
 from coord.protocol.requests import ChangeMembers, ErrorReply, ListMembers, MemberAct, MembersReply
-from tests.coord.node.one_of_three import ROUTE, Leader, OneOfThree
+from tests.coord.node.one_of_three import FRAME, ROUTE, Leader, OneOfThree
 
 REMOVE = ReadFrame(1, False, (ChangeMembers(MemberAct.REMOVE, "n3"),))
 
@@ -68,10 +75,10 @@ def test_each_client_waits_anew_for_word_of_a_member_that_it_wants_replaced() ->
     assert refusal(b"first") == ErrorCode.MEMBER_IS_ALIVE
 
 
-def _knock(node: OneOfThree, name: str, sender: int = 99) -> JoinReply:
+def _knock(node: OneOfThree, name: str, sender: int = 99, level: int = FEATURE_LEVEL) -> JoinReply:
     """Let a node with a new folder ask to join; return the answer."""
     node.peers.arrived.append(
-        peer_frames.encode(JoinRequest(0, 0, sender, 0, name, "tcp://new:1", ""))
+        peer_frames.encode(JoinRequest(0, 0, sender, 0, name, "tcp://new:1", "", level=level))
     )
     node.node.turn()
     return [sent for sent in node.peers.sent if isinstance(sent, JoinReply)][-1]
@@ -120,3 +127,39 @@ def test_without_a_leader_a_member_still_knows_that_its_own_name_is_in_use() -> 
     assert reply.verdict == JoinDecision.DOUBTED
     assert "the name n1 is in use" in reply.detail
     assert "coord member replace n2" in _knock(alone, "n2").detail
+
+
+def _replace_n2(leader: Leader) -> None:
+    """Let n2 be replaced, and write while its successor is expected."""
+    leader.pass_ms(3000)
+    leader.silent.add(2)
+    leader.pass_ms(3000)
+    leader.send(ReadFrame(1, False, (ChangeMembers(MemberAct.REPLACE, "n2"),)))
+    assert _told(leader) == [{"n1", "n2", "n3"}]
+    leader.level = FEATURE_LEVEL
+    leader.pass_ms(3000)
+    leader.send(FRAME)
+    leader.settle()
+
+
+def test_replacing_the_last_old_member_does_not_end_the_upgrade() -> None:
+    leader = Leader()
+    leader.level = PACKED_LEVEL
+    _replace_n2(leader)
+    assert not leader.node.parts.applying.has_budgets
+    _knock(leader, "n2", level=0)
+    leader.settle()
+    assert _knock(leader, "n2", level=0).verdict == JoinDecision.WELCOME
+
+
+def test_an_old_version_cannot_join_a_cluster_whose_log_it_cannot_read() -> None:
+    leader = Leader()
+    leader.send(FRAME)
+    leader.settle()
+    leader.clients.take(ROUTE)
+    _replace_n2(leader)
+    assert leader.node.parts.applying.has_budgets
+    for name in ("n2", "n4"):
+        reply = _knock(leader, name, level=0)
+        assert reply.verdict == JoinDecision.REFUSED
+        assert "upgrade it to coord" in reply.detail
