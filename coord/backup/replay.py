@@ -1,6 +1,6 @@
 """Builds the store of a time or revision from a backup, and verifies whole backups."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import blake2b
 from itertools import zip_longest
@@ -10,10 +10,10 @@ import attrs
 from coord.backup.archive import Archive, Entries
 from coord.backup.catalog import ObjectName, Span, spans_of, time_text
 from coord.errors import Corruption, ErrorCode, Misuse, NotDone, ProtocolError
-from coord.node.driver import load_store
 from coord.protocol.codec import decode_batch
 from coord.protocol.frames import Batch
 from coord.store.machine import Store
+from coord.store.restore import SnapshotLoader
 
 _READ_AHEAD = 16  # objects: a day has thousands, and each costs a round trip
 _TIDY_ITEMS = 10_000
@@ -24,35 +24,45 @@ class Restored:
     """The store at the chosen point."""
 
     store: Store
-    snapshot: ObjectName
-    """The one that it was built from."""
+    lineage: Callable[[str], int]
+    """Takes the token of a new cluster; see `BlockReader.lineage`."""
     highest_revision: int
     """Of the whole backup; a new cluster must start above it."""
     unix_ms: int | None
     """The time of the point, unless it was chosen by revision."""
 
 
-def list_spans(archive: Archive) -> list[Span]:
+def list_spans(archive: Archive, names: list[ObjectName] | None = None) -> list[Span]:
     """Return what can be restored, ordered by the time at which it ends.
+
+    A caller who has listed the archive already passes the result as `names`.
 
     Raises:
         NotDone: there is no complete snapshot.
     """
-    return _spans(archive, archive.names())
+    if spans := spans_of(archive.names() if names is None else names):
+        return spans
+    raise NotDone(f"{archive.place} has no complete snapshot of `coord backup follow`")
 
 
 def restore(
-    archive: Archive, *, revision: int | None = None, until_unix_ms: int | None = None
+    archive: Archive,
+    names: list[ObjectName] | None = None,
+    *,
+    revision: int | None = None,
+    until_unix_ms: int | None = None,
 ) -> Restored:
     """Build the store at a revision, or with all writes up to a time; by default the newest.
+
+    `names` is as for `list_spans`.
 
     Raises:
         NotDone: the backup does not contain that point; the message says what it contains.
         Corruption: an object that is needed is damaged or missing; the message names it.
         Misuse: the key does not fit, or the point is ambiguous.
     """
-    names = archive.names()
-    spans = _spans(archive, names)
+    names = archive.names() if names is None else names
+    spans = list_spans(archive, names)
     if revision is not None:
         found = [each for each in spans if each.start.revision <= revision <= each.last_revision]
         span = _only(found, spans, f"revision {revision}")
@@ -65,7 +75,7 @@ def restore(
         span, snapshot = spans[-1], spans[-1].snapshots[-1]
         if span.gap:
             raise Corruption(f"{span.gap}; --revision {span.last_revision} restores up to there")
-    store = _load(archive, snapshot)
+    store, lineage = _load(archive, snapshot)
     store.stop_revision = revision or 0
     # No later entry was acknowledged by then, and later objects may be damaged.
     covering = (log for log in span.logs if until_unix_ms and log.unix_ms > until_unix_ms)
@@ -75,7 +85,7 @@ def restore(
         raise Corruption(f"the entries after {snapshot} end at revision {store.revision}")
     highest = max(store.revision, *(name.revision for name in names))
     unix_ms = None if revision else until_unix_ms or span.end.unix_ms
-    return Restored(store, snapshot, highest, unix_ms)
+    return Restored(store, lineage, highest, unix_ms)
 
 
 def verify(archive: Archive, spans: Sequence[Span]) -> Iterator[str]:
@@ -89,7 +99,7 @@ def verify(archive: Archive, spans: Sequence[Span]) -> Iterator[str]:
         for snapshot, following in zip_longest(span.snapshots, span.snapshots[1:]):
             indexes = range(snapshot.last + 1, (following or span.end).last + 1)
             try:
-                store = _load(archive, snapshot)
+                store, _ = _load(archive, snapshot)
                 if replayed is not None and replayed != keys_hash(store):
                     yield f"{snapshot} differs from the result of the entries before it"
                 _replay(archive, store, span, indexes)
@@ -111,12 +121,6 @@ def keys_hash(store: Store) -> bytes:
     return hasher.digest()
 
 
-def _spans(archive: Archive, names: list[ObjectName]) -> list[Span]:
-    if spans := spans_of(names):
-        return spans
-    raise NotDone(f"{archive.place} has no complete snapshot of `coord backup follow`")
-
-
 def _only(found: list[Span], spans: list[Span], point: str) -> Span:
     if not found:
         lines = "".join(f"\n  {line}" for span in spans for line in (span, span.gap) if line)
@@ -128,9 +132,12 @@ def _only(found: list[Span], spans: list[Span], point: str) -> Span:
     return found[-1]
 
 
-def _load(archive: Archive, snapshot: ObjectName) -> Store:
+def _load(archive: Archive, snapshot: ObjectName) -> tuple[Store, Callable[[str], int]]:
+    loader = SnapshotLoader()
     try:
-        return load_store(archive.read_snapshot(snapshot))
+        for part in archive.read_snapshot(snapshot):
+            loader.feed(part)
+        return loader.finish(), loader.lineage
     except ProtocolError as error:
         raise Corruption(f"{archive.place}/{snapshot}: {error}") from error
 

@@ -186,13 +186,15 @@ def copy(
     if rewind and until is None and revision is None:
         raise click.UsageError("--rewind needs --until or --revision")
     archive = open_archive(place, encryption_key_file)
-    is_known = client.status().cluster in {span.end.cluster for span in replay.list_spans(archive)}
+    names = archive.names()
+    clusters = {span.end.cluster for span in replay.list_spans(archive, names)}
+    is_known = client.status().cluster in clusters
     if not (is_known or other_cluster):
         raise click.UsageError(
             f"{archive.place} is not a backup of this cluster; check the endpoints, or confirm "
             "with --other-cluster"
         )
-    point = restore_point(archive, until, revision)
+    point = restore_point(archive, until, revision, names)
     snapshot = point.store.snapshot()
     copied = copy_prefix(
         snapshot,

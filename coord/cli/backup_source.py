@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from coord.backup.catalog import EPOCH, parse_name, time_text
+from coord.backup.catalog import EPOCH, ObjectName, parse_name, time_text
 from coord.cli.jobs.moments import moment
 from coord.process.text_files import decode_text
 
@@ -77,18 +77,23 @@ def open_archive(place: str, key_file: Path | None, *, may_be_new: bool = False)
     return Archive(place, key if len(key) == _RAW_KEY_BYTES else decode_text(key, str(key_file)))
 
 
-def restore_point(archive: "Archive", until: str | None, revision: int | None) -> "Restored":
+def restore_point(
+    archive: "Archive",
+    until: str | None,
+    revision: int | None,
+    names: list[ObjectName] | None = None,
+) -> "Restored":
     """Build the store that `point_options` choose; see coord.backup.replay.restore."""
     from coord.backup.replay import restore
 
     if until is None:
-        return restore(archive, revision=revision)
+        return restore(archive, names, revision=revision)
     if revision is not None:
         raise click.UsageError("give --until or --revision, not both")
     since_epoch = _time_of(until) - EPOCH
     if not 0 <= since_epoch.days < _DAYS_MAX:
         raise click.UsageError(f"--until {until!r}: too far from now")
-    return restore(archive, until_unix_ms=since_epoch // timedelta(milliseconds=1))
+    return restore(archive, names, until_unix_ms=since_epoch // timedelta(milliseconds=1))
 
 
 def _time_of(until: str) -> datetime:

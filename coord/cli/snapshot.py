@@ -218,7 +218,7 @@ def restore(
         click.echo(f"restoring {point_text(point)}")
         pieces, index = point.store.snapshot(), int(point.store.applied_index)
         revision = point.highest_revision
-        lineage = survey(archive.read_snapshot(point.snapshot), cluster_token).lineage
+        lineage = point.lineage(cluster_token)
     elif until is not None or revision is not None:
         raise click.UsageError("--until and --revision need a backup of `coord backup follow`")
     elif not file.is_dir():

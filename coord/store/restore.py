@@ -78,6 +78,11 @@ class SnapshotLoader:
         self._latest: dict[bytes, KeyValue] = {}
         self._replay: Replay | None = None
 
+    @property
+    def lineage(self) -> Callable[[str], int]:
+        """`BlockReader.lineage`, which can be kept without the loaded data."""
+        return self._reader.lineage
+
     def feed(self, piece: bytes) -> None:
         """Add bytes.
 

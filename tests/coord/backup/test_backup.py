@@ -6,6 +6,7 @@ import random
 import time
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner
@@ -394,6 +395,28 @@ def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
     restore += ("--name=n1", "--initial-cluster=n1=tcp://127.0.0.1:7411")
     assert "could repeat" in cluster.command(*restore, "--bump-revision=1").stderr
     assert "starts at revision 1000000006 or above" in cluster.command(*restore).stdout
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "backup copy --prefix=key/",
+        "snapshot restore --data-dir=n1 --name=n1 --initial-cluster=n1=tcp://127.0.0.1:7411",
+    ],
+)
+def test_the_backup_is_listed_and_its_snapshot_read_once(cluster, archive, tmp_path, line):
+    def spy(name):
+        return patch.object(Archive, name, autospec=True, side_effect=getattr(Archive, name))
+
+    with contextlib.chdir(tmp_path), spy("names") as listing, spy("read_snapshot") as reading:
+        assert cluster.command(*line.split(), archive.place).exit_code == 0
+    assert (listing.call_count, reading.call_count) == (1, 1)
+
+
+def test_clients_keep_their_cluster_id_only_with_the_same_token(cluster, archive):
+    settings, point = cluster.lone.node.parts.settings, replay.restore(archive)
+    assert point.lineage(settings.token) == settings.client_cluster != 0
+    assert point.lineage("another") == 0
 
 
 def test_doctor_knows_the_age(cluster):
