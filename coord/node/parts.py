@@ -33,4 +33,10 @@ class NodeParts:
     outbox: Outbox
     vitals: HostStats
     turns: LoopLatency
-    memory: MemoryPolicy
+    memory: MemoryPolicy = attrs.field()
+
+    @memory.default
+    def _own_policy(self) -> MemoryPolicy:
+        return MemoryPolicy(
+            self.settings, self.consensus, self.applying, self.directory, self.vitals.report
+        )

@@ -1,6 +1,7 @@
-"""Released methods for one job, whose successors take or return many. `renamed` attaches them."""
+"""Released methods and attributes that need more than a new name. `renamed` attaches them."""
 
 from collections.abc import Callable
+from sys import maxsize
 from typing import Any
 
 
@@ -44,3 +45,21 @@ async def follow(self: Any, tell: Callable[[str, str], None]) -> None:
     while True:
         for job, reason in await self.new_requests():
             tell(job, reason)
+
+
+def _changes_users(self: Any) -> bool:
+    """Whether the last frames that a WriteAuthorizer permitted change users; until proposed()."""
+    return bool(self._open_from == maxsize)
+
+
+def _pause(self: Any) -> Any:
+    """What a Keyspace calls regularly during long operations."""
+    return self.meter.pause
+
+
+def _set_pause(self: Any, pause: Callable[[], None]) -> None:
+    self.meter.pause = pause
+
+
+changes_users = property(_changes_users)
+pause = property(_pause, _set_pause)

@@ -38,7 +38,10 @@ RENAMED: dict[str, str] = {
         "Streams.heard=mark_active Streams.let_go_silent=expire_silent "
         "Streams.tell_progress=send_progress"
     ),
-    "coord.node.clients.write_authorizer": "Screening=WriteAuthorizer Screened=AuthorizedWrites",
+    "coord.node.clients.write_authorizer": (
+        "Screening=WriteAuthorizer Screened=AuthorizedWrites "
+        "WriteAuthorizer.changes_users=@changes_users"
+    ),
     "coord.node.clients.writes": "Drain=WriteBatch",
     "coord.node.log.consensus": (
         "Consensus.send_news=send_commits Consensus.standing_changed=soft_state_changed "
@@ -68,7 +71,7 @@ RENAMED: dict[str, str] = {
     "coord.recipes.parts.timer": "LOOK_S=RECHECK_S",
     "coord.recipes.parts.waits": "until_told=until_set",
     "coord.store.dedup": "Writer.keep=record",
-    "coord.store.keyspace": "Keyspace.tell_scans=notify_scans",
+    "coord.store.keyspace": "Keyspace.tell_scans=notify_scans Keyspace.pause=@pause",
     "coord.store.packer": "Packing=PackingSettings",
     "coord.store.restart": "Survey=SnapshotSummary",
     "coord.store.watches": "Sighting=EventBatch",

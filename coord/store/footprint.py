@@ -49,8 +49,8 @@ class _Step:
 class Footprint:
     """The estimated memory used by a store."""
 
-    def __init__(self, space: Keyspace, writers: Writers) -> None:
-        self._writers = writers
+    def __init__(self, space: Keyspace, writers: Writers | None = None) -> None:
+        self._writers = Writers() if writers is None else writers
         self._space = space
         self._live_bytes = -1  # not counted yet
         self._live_revision = 0  # as of this one

@@ -77,13 +77,17 @@ class Replay:
         latest: every live key at `revision`; only read.
         revision: the current one.
         compact_revision: the oldest revision with a record, unless it is below 2.
-        cache: that of the store's packed keys.
+        cache: that of the store's packed keys, if it has any.
     """
 
     def __init__(
-        self, latest: dict[bytes, KeyValue], revision: int, compact_revision: int, cache: BlockCache
+        self,
+        latest: dict[bytes, KeyValue],
+        revision: int,
+        compact_revision: int,
+        cache: BlockCache | None = None,
     ) -> None:
-        self._cache = cache
+        self._cache = cache or BlockCache()
         self._latest = latest
         self._revision = revision
         self._compact_revision = compact_revision

@@ -1,12 +1,16 @@
 """Records the public interface of a release, and finds what has been lost since.
 
     PYTHONPATH=CHECKOUT python tests/releases/interface.py record CHECKOUT > FILE
+    PYTHONPATH=CHECKOUT python tests/releases/interface.py record-modules CHECKOUT MODULES > FILE
     python tests/releases/interface.py check FILE...
 
 A recorded line is a route, a setting, a command with its options, or `module:name`. A callable
 also has its parameters in Python's notation, where `=` marks one that has a default.
+
+`record-modules` is for 0.1.0 and 0.2.0, which promised all their modules, not only public names.
 """
 
+import dis
 import enum
 import inspect
 import re
@@ -102,10 +106,18 @@ def loss(line: str) -> str:
     except ModuleNotFoundError as error:
         return "" if str(error.name).partition(".")[0] in OPTIONAL else str(error)
     except AttributeError as error:
-        return str(error)
+        return "" if not is_callable and _is_set_by_init(error.obj, error.name) else str(error)
     if is_callable and not callable(found):
         return "not callable"
     return broken_call(parameters, found) if is_callable else ""
+
+
+def _is_set_by_init(owner: Any, name: str | None) -> bool:
+    """Tell whether instances have an attribute, which serves as well as a released property."""
+    if not inspect.isclass(owner) or not inspect.isfunction(owner.__init__):
+        return False
+    code = dis.get_instructions(owner.__init__)
+    return any(each.opname == "STORE_ATTR" and each.argval == name for each in code)
 
 
 def _routes_and_settings(checkout: Path) -> list[str]:
@@ -172,10 +184,26 @@ def record(checkout: Path) -> Iterator[str]:
     yield from _routes_and_settings(checkout)
 
 
+def record_modules(checkout: Path, modules: Path) -> Iterator[str]:
+    """Yield the lines for the classes and functions that the modules of a `modules.txt` define."""
+    assert Path(resolve("coord:__file__")).is_relative_to(checkout.resolve())
+    for line in modules.read_text().splitlines():
+        module, _, names = line.partition(":")
+        for name in names.split():
+            found = resolve(path := f"{module}:{name}")
+            # A protocol has no code to call; the classes that implement it are recorded.
+            if getattr(found, "__module__", "") == module and not getattr(found, "_is_protocol", 0):
+                yield path + parameters_of(found)
+                for member in sorted(_members(found)):
+                    yield f"{path}.{member}{parameters_of(getattr(found, member, None))}"
+
+
 if __name__ == "__main__":
     verb, *files = sys.argv[1:]
     if verb == "record":
         lines = list(record(Path(files[0])))
+    elif verb == "record-modules":
+        lines = list(record_modules(*map(Path, files)))
     else:
         recorded = {line for file in files for line in Path(file).read_text().splitlines()}
         lines = [f"{line}: {why}" for line in sorted(recorded) if (why := loss(line))]

@@ -7,16 +7,30 @@ import pytest
 
 from tests.releases import interface
 
+RELEASES = interface.ROOT / "tests/golden/releases"
+
+
+def losses(files, folder):
+    # In its own process, because importing an old path adds old names to the new modules.
+    command = [sys.executable, interface.__file__, "check", *map(str, files)]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
 
 @pytest.mark.integration
 def test_nothing_public_of_any_release_is_lost(tmp_path):
-    files = sorted(interface.ROOT.glob("tests/golden/releases/*/interface.txt"))
+    files = sorted(RELEASES.glob("*/interface.txt"))
     assert len(files) >= 3
-    # In its own process, because importing an old path adds old names to the new modules.
-    command = [sys.executable, interface.__file__, "check", *map(str, files)]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    assert not done.stdout, done.stdout
+    assert losses(files, tmp_path) == []
+
+
+@pytest.mark.integration
+def test_the_modules_of_the_first_releases_take_their_calls(tmp_path):
+    files = [RELEASES / release / "internals.txt" for release in ("0.1.0", "0.2.0")]
+    # These calls failed or differed in 0.2.0 already. None is to be added.
+    known = (RELEASES / "0.1.0/changed-by-0.2.0.txt").read_text().splitlines()
+    assert [line.partition(": ")[0] for line in losses(files, tmp_path)] == known
 
 
 @pytest.mark.parametrize(
@@ -42,7 +56,14 @@ def test_a_changed_signature_must_take_every_released_call(released, now, fits):
 
 @pytest.mark.parametrize(
     "line",
-    ["coord.gone:Name", "coord:Client.gone(self)", "coord gone", "coord put --gone", "route GET /"],
+    [
+        "coord.gone:Name",
+        "coord:Client.gone(self)",
+        "coord:Client.gone",
+        "coord gone",
+        "coord put --gone",
+        "route GET /",
+    ],
 )
 def test_each_kind_of_loss_is_found(line):
     assert interface.loss(line)

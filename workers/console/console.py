@@ -5,7 +5,7 @@ Each logged-in user has a `Console`, whose client has this user's permissions.
 
 from typing import Self
 
-from attrs import frozen
+from attrs import field, frozen
 from starlette.requests import Request
 
 from coord.process.user import this_person
@@ -29,12 +29,16 @@ class Console:
     jobs: JobStore
     feed: LiveFeed
     overviews: OverviewCache
-    statistics: StatisticsReader
+    statistics: StatisticsReader = field()
+
+    @statistics.default
+    def _own_reader(self) -> StatisticsReader:
+        return StatisticsReader(self.jobs.site)
 
     @classmethod
     def of(cls, store: JobStore) -> Self:
         """Return a console for a job store."""
-        return cls(store, LiveFeed(store), OverviewCache(store), StatisticsReader(store.site))
+        return cls(store, LiveFeed(store), OverviewCache(store))
 
     @property
     def schedules(self) -> ScheduleStore:

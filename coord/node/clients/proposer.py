@@ -46,8 +46,8 @@ class Proposer:
         guard: Guard,
         applying: Applier,
         directory: Directory,
-        memory: MemoryPolicy,
-        vitals: HostStats,
+        memory: MemoryPolicy | None = None,
+        vitals: HostStats | None = None,
     ) -> None:
         self._settings = settings
         self._consensus = consensus
@@ -60,8 +60,8 @@ class Proposer:
         self._guard = guard
         self._applier = applying
         self._directory = directory
-        self._memory = memory
-        self._host_stats = vitals
+        self._memory = memory or MemoryPolicy(settings, consensus, applying, directory, report)
+        self._host_stats = vitals or HostStats()
         self._audit = AuditLog(writes, guard, report)
         self.screening = WriteAuthorizer(guard)
         window_ops = _WINDOW_SLICES * settings.apply_slice_ops

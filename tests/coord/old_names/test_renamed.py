@@ -24,7 +24,9 @@ def test_every_old_name_leads_to_something_and_hides_nothing() -> None:
                 source = inspect.getsource(found)
                 used = [new]
                 if new.startswith("@"):
-                    used = re.findall(r"self\.(\w+)", inspect.getsource(getattr(found, attribute)))
+                    adapter = getattr(found, attribute)
+                    adapter = getattr(adapter, "fget", adapter)
+                    used = re.findall(r"self\.(\w+)", inspect.getsource(adapter))
                 for each in used:
                     assert hasattr(found, each) or f"self.{each}" in source, (name, entry)
                 assert f"\n    def {attribute}(" not in source, (name, entry)

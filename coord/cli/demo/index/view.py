@@ -75,8 +75,8 @@ class View:
         progress: progress reports, by job; that of the builder by its name.
         published: the published index, if there is one.
         publications: how often its key was written; more than once per build is an error.
-        versions: number of indexes that elected builders have published.
         received: what each worker reported about its copy.
+        versions: number of indexes that elected builders have published.
     """
 
     builds: tuple[Build, ...]
@@ -87,8 +87,8 @@ class View:
     progress: dict[str, Progress]
     published: keys.Published | None
     publications: int
-    versions: int
     received: dict[str, keys.Received]
+    versions: int = 0
 
     @property
     def jobs(self) -> tuple[JobOutcome, ...]:
