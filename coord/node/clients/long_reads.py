@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from operator import attrgetter
 
 import attrs
 
@@ -15,8 +14,6 @@ from coord.store.machine import Store
 from coord.store.meter import no_pause
 from coord.store.sizes import answer_bytes
 
-_KIND_OF_GETS = frozenset((Range,))
-_range_end = attrgetter("range_end")
 LONG_READS_MAX = 1024  # maximum number of waiting read frames
 _PROBE_WORK = 20_000  # spent on finding the long reads of a frame; the rest then count as long
 
@@ -55,13 +52,13 @@ class LongReads:
         Raises:
             Unavailable: too many are waiting.
         """
-        if _KIND_OF_GETS.issuperset(map(type, read.ops)) and not any(map(_range_end, read.ops)):
-            return False
         wide = [
             (at, op)
             for at, op in enumerate(read.ops)
-            if (type(op) is Range and op.range_end) or type(op) is Txn
+            if (type(op) is Range and (op.range_end or op.revision > 0)) or type(op) is Txn
         ]
+        if not wide:
+            return False
         until = store.meter.work + _PROBE_WORK
         left: deque[tuple[int, ReadOp]] = deque(
             (at, op)

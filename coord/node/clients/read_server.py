@@ -217,7 +217,7 @@ class ReadServer:
                     reply = _ONE_HASH
             elif type(op) is ChangeMembers:
                 reply, changed = changed or _ONE_CHANGE, None
-            elif type(op) is Range and not op.range_end:
+            elif type(op) is Range and not op.range_end and op.revision <= 0:
                 reply = check_read(op) or store.read(op, self._budget)
             else:
                 reply = self._answer_slow(op)
