@@ -1,0 +1,54 @@
+"""The stored form of the spool, with entries that have the leader's wall clock."""
+
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.protocol.codec import client_frames, decode_batch, encode_batch
+from coord.protocol.frames import Batch, Budget, WriteFrame
+from coord.protocol.requests import Put
+from coord.raft.messages import Entry, EntryKind
+from coord.wal.spool import Spool
+
+GOLDEN = Path(__file__).parents[2] / "golden/wal/spool-1.hex"
+CLUSTER, NAME = 0xC0, "c0-9-12"
+FRAME = WriteFrame(5, 1, 1, (Put(b"key", b"value"),))
+BATCHES = [
+    Batch(1000, (FRAME,)),
+    Batch(2000, (FRAME,), None, 1_700_000_002_000),
+    Batch(3000, (FRAME,), Budget(9000, 12, 30, 2), 1_700_000_003_000),
+]
+
+
+@pytest.fixture
+def stored(tmp_path: Path) -> list[Entry]:
+    (tmp_path / NAME).write_bytes(bytes.fromhex(GOLDEN.read_text()))
+    with closing(Spool(tmp_path, CLUSTER, pytest.fail)) as spool:
+        return spool.read(9)
+
+
+def test_format_1_is_read(stored: list[Entry]) -> None:
+    assert stored[0] == Entry(9, 2, EntryKind.NOOP, b"")
+    assert [decode_batch(entry.payload) for entry in stored[1:]] == BATCHES
+
+
+def test_format_1_is_written(tmp_path: Path) -> None:
+    entries, frames = [Entry(9, 2, EntryKind.NOOP, b"")], (client_frames.encode(FRAME),)
+    for index, batch in enumerate(BATCHES, 10):
+        payload = encode_batch(batch.time_ms, frames, batch.budget, batch.unix_ms)
+        entries.append(Entry(index, 2, EntryKind.NORMAL, payload))
+    with closing(Spool(tmp_path, CLUSTER, pytest.fail)) as spool:
+        spool.add(entries)
+    assert (tmp_path / NAME).read_bytes() == bytes.fromhex(GOLDEN.read_text())
+
+
+def test_older_members_ignore_the_wall_clock(stored: list[Entry]) -> None:
+    class OlderBatch(msgspec.Struct, array_like=True):
+        time_ms: int
+        frames: tuple[WriteFrame, ...]
+
+    plain, timed = stored[1].payload, stored[2].payload
+    assert timed[0] == plain[0]  # the version
+    assert msgspec.msgpack.decode(timed[1:], type=OlderBatch) == OlderBatch(2000, (FRAME,))
