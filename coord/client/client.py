@@ -19,10 +19,11 @@ from coord.client.auth import Auth
 from coord.client.driver import Driver
 from coord.client.node_calls import NodeCalls
 from coord.client.ops import Text
+from coord.client.reserve import may_use_reserve
 from coord.client.session import Session
 from coord.client.settings import Settings, check_blocked
 from coord.client.watch import Watch
-from coord.errors import CoordError, ErrorCode, Refused
+from coord.errors import CoordError, ErrorCode, NotDone, Refused
 from coord.protocol.expansion import expand_all, expansion_bytes
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
@@ -529,6 +530,9 @@ class Client(NodeCalls):
         try:
             return await self._write(request, timeout_ms)
         except CoordError as error:
+            is_full = isinstance(error, NotDone) and error.code is ErrorCode.NO_SPACE
+            if is_full and may_use_reserve.get():
+                return await self._driver.write_with_reserve(request, timeout_ms)
             if error.code is not ErrorCode.MALFORMED or not expansion_bytes((request,)):
                 raise
         self._expansions_left = _EXPANSIONS

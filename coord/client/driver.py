@@ -257,6 +257,15 @@ class Driver:
         self._core.writes.submit(request, ops.size_bytes(request), deadline_ms, future)
         return future
 
+    def write_with_reserve(self, request: WriteOp, timeout_ms: float | None) -> asyncio.Future[Any]:
+        """Send a write that may use the members' reserve of memory, unlike those beside it."""
+        if self._flushing_pid != process.pid or self._loop.is_closed():
+            self._schedule_flush()
+        future: asyncio.Future[Any] = self._loop.create_future()
+        deadline_ms = self._deadline_ms(timeout_ms)
+        self._core.writes.reserved.add(request, ops.size_bytes(request), deadline_ms, future)
+        return future
+
     def read(
         self, request: ReadOp, timeout_ms: float | None, serializable: bool, endpoint: str
     ) -> asyncio.Future[Any]:

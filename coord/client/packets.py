@@ -129,7 +129,7 @@ class Packet:
 class WritePacket(Packet):
     """Consecutively numbered writes. A repeated packet has the same numbers and bytes."""
 
-    __slots__ = ("encoded", "first_seq", "ops", "work", "writer")
+    __slots__ = ("encoded", "first_seq", "ops", "use_reserve", "work", "writer")
 
     def __init__(
         self,
@@ -144,6 +144,7 @@ class WritePacket(Packet):
         self.first_seq = first_seq
         self.ops = ops
         self.work = work_of(ops)
+        self.use_reserve = False
         self.encoded = b""
 
     def subset(self, places: list[int]) -> "list[WritePacket]":
@@ -168,6 +169,7 @@ class WritePacket(Packet):
         part.step_at_ms = self.step_at_ms
         part.attempts = self.attempts
         part.unsure = self.maybe_done
+        part.use_reserve = self.use_reserve
         part.refusal = self.refusal
         return part
 

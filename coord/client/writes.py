@@ -55,6 +55,8 @@ class WriteLane:
         self._pacing = Pacing(settings)
         self._queue = WriteQueue(settings)
         self._renewals = WriteQueue(settings)
+        self.reserved = WriteQueue(settings)
+        """Writes that use the reserve of memory. That is a flag of a frame, so they go apart."""
         self._packets: dict[int, WritePacket] = {}  # by first number, ascending
         self._next_seq = 1
         self._flight_bytes = self._flight_work = 0
@@ -72,7 +74,7 @@ class WriteLane:
 
     @property
     def _has_unsent(self) -> bool:
-        return bool(self._queue or self._renewals)
+        return bool(self._queue or self._renewals or self.reserved)
 
     @property
     def _is_full(self) -> bool:
@@ -108,7 +110,7 @@ class WriteLane:
                 if now_ms < due_ms and not self._renewals.is_large(LINGER_OPS):
                     return due_ms
             may_write = now_ms >= self._hold_until_ms and not self._is_full
-            wrote = may_write and self._pack(self._queue, FLIGHT_OPS_MAX, now_ms)
+            wrote = may_write and self._pack(self.reserved or self._queue, FLIGHT_OPS_MAX, now_ms)
             if not self._pack(self._renewals, limits.WRITER_PENDING_MAX, now_ms) and not wrote:
                 break
             self._flushed_ms = now_ms
@@ -143,6 +145,7 @@ class WriteLane:
             return False
         ops, waiters, deadlines_ms = queue.take(min(room, limits.FRAME_OPS_MAX))
         packet = WritePacket(self._writer, self._next_seq, ops, waiters, deadlines_ms)
+        packet.use_reserve = queue is self.reserved
         self._next_seq += len(ops)
         self._encode(packet, unanswered_from)
         self._packets[packet.first_seq] = packet
@@ -157,7 +160,7 @@ class WriteLane:
             ack_below,
             packet.first_seq,
             tuple(packet.ops),
-            self._settings.use_reserve,
+            self._settings.use_reserve or packet.use_reserve,
         )
         packet.encoded = client_frames.encode(frame)
 
@@ -239,7 +242,8 @@ class WriteLane:
             if waiter is None or waiter.done():
                 continue
             if sent_once:
-                self._queue.put_back(packet.ops[place], packet.deadlines_ms[place], waiter)
+                queue = self.reserved if packet.use_reserve else self._queue
+                queue.put_back(packet.ops[place], packet.deadlines_ms[place], waiter)
             else:
                 fail(waiter, error_from(ErrorCode.WRITER_EXPIRED))
 
@@ -293,7 +297,7 @@ class WriteLane:
         """End expired writes, and repeat those that are late or due again."""
         refusal = None if self._opening is None else self._opening.refusal
         behind = BEHIND_OTHERS if self._is_full else None
-        for queue in (self._queue, self._renewals):
+        for queue in (self._queue, self._renewals, self.reserved):
             queue.expire(now_ms, lambda: self._routes.explain(refusal, now_ms) or behind)
         shut_out = self._routes.refusal("", now_ms)
         for packet in self._under_way():
@@ -318,8 +322,8 @@ class WriteLane:
         self._opening = None
 
     def _fail_unsent(self, error: CoordError) -> None:
-        self._queue.fail_all(error)
-        self._renewals.fail_all(error)
+        for queue in (self._queue, self._renewals, self.reserved):
+            queue.fail_all(error)
 
     def _give_up_attempt(self, packet: WritePacket, now_ms: float) -> None:
         """Stop waiting for the current attempt, if there is one, and avoid its node."""

@@ -12,6 +12,7 @@ from attrs import frozen
 
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
+from coord.client.reserve import using_reserve
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare
@@ -150,13 +151,14 @@ class GateStore:
         user = await user_of(self._client)
         details = (*_who(by), *((message,) if message else ()))
         note = GateEvent(now_unix_ms, f"signal {signal}", details, user)
-        reply = await self._client.txn(
-            [ops.exists(self._places.spec(check_name("gate", name)))],
-            [
-                ops.put(key, encode_given(SignalRecord(now_unix_ms, by, message, user))),
-                noting(self._places, name, note),
-            ],
-        )
+        with using_reserve():
+            reply = await self._client.txn(
+                [ops.exists(self._places.spec(check_name("gate", name)))],
+                [
+                    ops.put(key, encode_given(SignalRecord(now_unix_ms, by, message, user))),
+                    noting(self._places, name, note),
+                ],
+            )
         if not reply.succeeded:
             raise UnknownGate(f"no gate {name!r}")
         if old := await forgetting(self._client, self._places, name):
@@ -177,7 +179,8 @@ class GateStore:
             UnknownGate: there is no such gate.
             Contended: there were too many concurrent changes.
         """
-        await self._move(name, by, is_open=True)
+        with using_reserve():
+            await self._move(name, by, is_open=True)
 
     @recorded("gate", is_rare=True)
     async def shut(self, name: str, by: str = "") -> None:

@@ -3,6 +3,7 @@
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.reserve import using_reserve
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
@@ -90,7 +91,8 @@ async def pause(site: Site, queue: str, reason: str) -> None:
     at = site.places.queue(check_name("queue", queue))
     user = await user_of(site.client)
     noted = ops.put(at.pauser, user) if user else ops.delete(at.pauser)
-    await site.client.txn(success=[ops.put(at.shut + PAUSE, reason), noted])
+    with using_reserve():
+        await site.client.txn(success=[ops.put(at.shut + PAUSE, reason), noted])
 
 
 async def resume(site: Site, queue: str) -> bool:

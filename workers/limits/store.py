@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.reserve import using_reserve
 from coord.errors import Misuse
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
@@ -254,7 +255,8 @@ class LimitStore:
         if not collect(definition):
             name, value = definition.name, encode_rule(rule, await user_of(self._client))
             is_same = ops.value(self._places.rule(name), "==", value)
-            await self._client.txn([is_same], failure=self._kind.steps(name, value))
+            with using_reserve():
+                await self._client.txn([is_same], failure=self._kind.steps(name, value))
 
     @recorded("limit")
     async def remove(self, name: str) -> bool:

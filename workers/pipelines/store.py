@@ -11,6 +11,7 @@ from datetime import date, timedelta
 
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
+from coord.client.reserve import using_reserve
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, SortOrder, TxnOp
 from coord.recipes.errors import Contended
@@ -382,9 +383,10 @@ class PipelineStore:
     async def _write_if_running(self, pipeline: str, *steps: Put) -> None:
         run_key = self.places.run(_checked(pipeline))
         # Keys written after its end would stay, and would affect a retry.
-        reply = await self.site.client.txn(
-            [ops.exists(run_key)], steps, [ops.get(self.places.end(pipeline))]
-        )
+        with using_reserve():
+            reply = await self.site.client.txn(
+                [ops.exists(run_key)], steps, [ops.get(self.places.end(pipeline))]
+            )
         if not reply.succeeded:
             if only(reply.replies[0]) is None:
                 raise UnknownPipeline(f"no pipeline {pipeline!r}")

@@ -15,6 +15,7 @@ from coord.protocol.requests import ErrorReply, Reply, WriteOp
 from coord.recipes.parts.claims import Claimer
 from coord.testing import local
 from coord.testing.local import LocalCluster, in_loop
+from coord.workers import Gate, GateStore, Limit, LimitStore, Signal
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import result, working
@@ -31,24 +32,37 @@ def one(): return 1
 class Exhausted(LocalCluster):
     """Refuses what a leader would."""
 
-    has_alarm = False
+    has_alarm = use_reserve = False
 
     def write(self, op: WriteOp) -> Reply:
         growth = GrowthFilter(self.store, MemoryAlarm.EXHAUSTED, 0)
-        if self.has_alarm and not growth.allows(op, use_reserve=True):
+        if self.has_alarm and not growth.allows(op, self.use_reserve):
             return ErrorReply(ErrorCode.NO_SPACE)
         return super().write(op)
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("is_held", [False, True])
 @in_loop
-async def test_a_new_worker_completes_jobs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_new_worker_completes_jobs(
+    is_held: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "alarm_app.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
     cluster = Exhausted()
     store = JobStore(cluster.client())
+    gates, limits = GateStore(store.client), LimitStore(store.client)
+    if is_held:
+        await gates.set(Gate("gate", Signal("go"), queue="default"))
+        await limits.set("queue.default", Limit(1))
+        await store.pause("default")
     jobs = [await store.enqueue("default", Job("one")) for _ in range(3)]
     cluster.has_alarm = True
+    if is_held:
+        await gates.remove("gate")
+        await limits.remove("queue.default")
+        await store.resume("default")
+    cluster.use_reserve = True
     async with working(store.client, "alarm_app:app"), asyncio.timeout(60):
         assert [result(await store.wait(job)) for job in jobs] == [1, 1, 1]
 
