@@ -11,7 +11,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
+from coord.errors import ErrorCode, MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 from coord.recipes.errors import NotHolder, StaleClaim, session_lost
@@ -141,19 +141,14 @@ class Consumer:
         self._check_own(item)
         ending = (ops.delete(item.key), *self._queue.completing(item), *also)
         causes = await self._causes(item)
-        is_new = False
-        while True:
+
+        async def write() -> int:
             lease = await self._record_lease()
             record = ops.put(done, value, lease=lease)
             steps = (record, *_kept_under(lease, causes), *ending)
-            try:
-                return await self.settle(item, steps, Marker(done, ours))
-            except Refused as error:
-                is_gone = error.code is ErrorCode.LEASE_NOT_FOUND
-                if is_new or self._records is None or not is_gone:
-                    raise
-                self._records.forget()  # The record's lease can expire while this process is paused
-                is_new = True
+            return await self.settle(item, steps, Marker(done, ours))
+
+        return await (write() if self._records is None else self._records.retrying(write))
 
     async def give_back(self, item: Claimed) -> bool:
         """Return an item to its old place in the queue at once. The attempt counts.

@@ -8,8 +8,9 @@ from typing import Any, Protocol
 from coord.celery.address import Address
 from coord.celery.broker import Broker, Publication
 from coord.celery.cluster_connection import ClusterConnection
-from coord.errors import ErrorCode, MaybeDone, Unavailable
+from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.parts.expiry import ExpiryLeases
 
 TRIES_MAX = 5
 MESSAGES_MAX = 256
@@ -44,6 +45,7 @@ def send_once(
     address: Address,
     compare: Compare,
     mark_sent: Callable[[], Coroutine[Any, Any, Sequence[TxnOp]]],
+    leases: ExpiryLeases | None = None,
 ) -> Iterator[None]:
     """Collect the messages that this thread sends in the block, and send them at most once.
 
@@ -54,15 +56,26 @@ def send_once(
         address: its address.
         compare: a condition that holds as long as the messages have not been sent.
         mark_sent: returns the operations that make it false, in the same transaction.
+        leases: those that `mark_sent` uses. If one is lost, it is called again.
     """
     batch = Batch(address)
     with collecting(batch):
         yield
-    marks = cluster.run(mark_sent())
-    if batch.is_empty:
-        cluster.run(cluster.client.txn([compare], marks))
-    else:
-        batch.send([compare], marks)
+
+    def send() -> None:
+        marks = cluster.run(mark_sent())
+        if batch.is_empty:
+            cluster.run(cluster.client.txn([compare], marks))
+        else:
+            batch.send([compare], marks)
+
+    try:
+        send()
+    except Refused as error:
+        # Once the marks are written, another try would send nothing and hide the error.
+        if leases is None or batch.has_sent or not leases.forget_if_lost(error):
+            raise
+        send()
 
 
 class Batch:
@@ -76,6 +89,8 @@ class Batch:
         self._address = address
         self._publications: list[Publication] = []
         self._sender: tuple[ClusterConnection, Broker] | None = None
+        self.has_sent = False
+        """Whether its first transaction has succeeded."""
 
     @property
     def is_empty(self) -> bool:
@@ -110,6 +125,7 @@ class Batch:
             if not _send(cluster, broker, part, compare, success):
                 return
             compare = success = ()
+            self.has_sent = True
 
 
 def _send(

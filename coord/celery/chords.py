@@ -15,6 +15,7 @@ import logging
 import re
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any
 
 from celery import states
@@ -28,6 +29,7 @@ from coord.celery.keys import quoted
 from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.client import ops
 from coord.protocol.requests import RangeReply, TxnOp
+from coord.recipes.parts.expiry import ExpiryLeases
 
 JOINED_MS = 600_000
 """How long an ended chord is remembered, in case a task of its header runs twice."""
@@ -54,7 +56,7 @@ class Chords:
             group: ID of the header.
             size: how many tasks it has.
         """
-        self._results.cluster.run(self._start(group, size))
+        self._results.cluster.run(self._leases.retrying(lambda: self._start(group, size)))
 
     async def _start(self, group: str, size: int) -> None:
         store, prefix = self._results.store, self._prefix(group)
@@ -64,7 +66,7 @@ class Chords:
 
     def add_task(self, group: str) -> None:
         """Add one task to a header."""
-        self._results.cluster.run(self._add_task(group))
+        self._results.cluster.run(self._leases.retrying(lambda: self._add_task(group)))
 
     async def _add_task(self, group: str) -> None:
         store = self._results.store
@@ -91,8 +93,8 @@ class Chords:
         results = self._results
         value = results.encode([task, state, results.encode_result(result, state)])
         index = NO_INDEX if request.group_index is None else f"{int(request.group_index):08d}"
-        name = f"{index}-{task}"
-        if results.cluster.run_after_task(lambda: self._store_part(group, name, value)):
+        store_part = partial(self._store_part, group, f"{index}-{task}", value)
+        if results.cluster.run_after_task(lambda: self._leases.retrying(store_part)):
             self._end(group, maybe_signature(request.chord, app=results.app))
 
     async def _store_part(self, group: str, name: str, value: str | bytes) -> bool:
@@ -205,7 +207,9 @@ class Chords:
         """Send the messages of a block if the chord still exists, and delete it."""
         exists = ops.exists(self._prefix(group) + b"size")
         results = self._results
-        return send_once(results.cluster, results.address, exists, lambda: self._delete(group))
+        return send_once(
+            results.cluster, results.address, exists, lambda: self._delete(group), self._leases
+        )
 
     async def _delete(self, group: str) -> list[TxnOp]:
         """Return the operations that delete a chord and remember that it has ended."""
@@ -215,6 +219,11 @@ class Chords:
         deletes = [ops.delete(prefix + part, prefix=True) for part in parts]
         large = self._results.store.large.delete_all(_owner(group))
         return [*deletes, large, ops.put(prefix + b"joined", lease=lease)]
+
+    @property
+    def _leases(self) -> ExpiryLeases:
+        leases: ExpiryLeases = self._results.store.leases
+        return leases
 
     def _prefix(self, group: str) -> bytes:
         prefix: bytes = self._results.address.prefix

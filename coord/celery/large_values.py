@@ -34,12 +34,13 @@ class LargeValues:
     Args:
         client: sends the requests.
         prefix: the prefix of the application's keys.
+        leases: those of the caller, which replaces them when they are lost.
     """
 
-    def __init__(self, client: Client, prefix: bytes) -> None:
+    def __init__(self, client: Client, prefix: bytes, leases: ExpiryLeases | None = None) -> None:
         self._client = client
         self._prefix = prefix + b"large/"
-        self._expiry = ExpiryLeases(client, WallTimer())
+        self._expiry = leases or ExpiryLeases(client, WallTimer())
 
     async def shorten(self, owner: bytes, value: bytes, limit: int = VALUE_BYTES_MAX) -> bytes:
         """Return a value unchanged if it has at most `limit` bytes, else store it in parts.

@@ -19,7 +19,7 @@ from coord.celery.large_values import LargeValues
 from coord.celery.stored_message import decode_message, encode_message
 from coord.client import ops
 from coord.client.client import Client
-from coord.errors import ErrorCode, MaybeDone, NotDone, Refused
+from coord.errors import MaybeDone, NotDone
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -95,7 +95,7 @@ class Publisher:
         self._keys = keys
         self._idle: dict[str, deque[IdleConnection]] = {}
         self._expiry = ExpiryLeases(client, WallTimer())
-        self._large = LargeValues(client, keys.prefix)
+        self._large = LargeValues(client, keys.prefix, self._expiry)
         self._publishing = 0
         """How many calls of `publish` are running."""
 
@@ -152,13 +152,9 @@ class Publisher:
         success: Sequence[TxnOp] = (),
         failure: Sequence[TxnOp] = (),
     ) -> TxnReply:
-        try:
-            return await self._transact(messages, compare, success, failure)
-        except Refused as error:
-            if error.code is not ErrorCode.LEASE_NOT_FOUND:
-                raise
-            self.forget_leases()  # they ended while this process was suspended
-            return await self._transact(messages, compare, success, failure)
+        return await self._expiry.retrying(
+            lambda: self._transact(messages, compare, success, failure)
+        )
 
     async def _transact(
         self,
@@ -191,7 +187,6 @@ class Publisher:
     def forget_leases(self) -> None:
         """Create new leases for messages with a time to live, because the old ones have ended."""
         self._expiry.forget()
-        self._large.forget_leases()
 
     async def _put(self, message: OutgoingMessage, inline_max: int, *, is_first: bool) -> TxnOp:
         """Return the operation that publishes a message.

@@ -29,8 +29,8 @@ class ResultStore:
     def __init__(self, client: Client, prefix: bytes) -> None:
         self.client = client
         self.prefix = prefix
-        self.large = LargeValues(client, prefix)
-        self._leases = ExpiryLeases(client, WallTimer())
+        self.leases = ExpiryLeases(client, WallTimer())
+        self.large = LargeValues(client, prefix, self.leases)
         self._unconfirmed: dict[bytes, asyncio.Task[None]] = {}
         """The writes of `write_soon`, by key."""
 
@@ -92,25 +92,21 @@ class ResultStore:
         text = value.encode() if isinstance(value, str) else value
         owner = _owner(key)
         mark = SUCCESS if is_success else OTHER
-        is_retry = False
-        while True:
-            try:
-                short = await self.large.shorten(owner, text, VALUE_BYTES_MAX - len(mark))
-                lease = await self.lease_for(ttl_ms)
-                put = ops.put(stored, mark + short, lease=lease)
-                puts = [*self.large.replace(owner, short, lease), put, *also]
-                await self.client.txn([ops.value(stored, ">", SUCCESS)], also, puts)
-                return
-            except Refused as error:
-                # While this process was suspended, leases have ended; or a second run of the task
-                # has replaced the parts of the value.
-                if is_retry or error.code not in (
-                    ErrorCode.LEASE_NOT_FOUND,
-                    ErrorCode.KEY_NOT_FOUND,
-                ):
-                    raise
-                self.forget_leases()
-                is_retry = True
+
+        async def write() -> None:
+            short = await self.large.shorten(owner, text, VALUE_BYTES_MAX - len(mark))
+            lease = await self.lease_for(ttl_ms)
+            put = ops.put(stored, mark + short, lease=lease)
+            puts = [*self.large.replace(owner, short, lease), put, *also]
+            await self.client.txn([ops.value(stored, ">", SUCCESS)], also, puts)
+
+        try:
+            await self.leases.retrying(write)
+        except Refused as error:
+            # The parts of the value have expired, or a second run of the task has replaced them.
+            if error.code is not ErrorCode.KEY_NOT_FOUND:
+                raise
+            await self.leases.retrying(write)
 
     async def delete(self, key: bytes) -> None:
         """Delete a value."""
@@ -124,6 +120,9 @@ class ResultStore:
 
     async def keep(self, keys: Sequence[bytes], ttl_ms: int) -> None:
         """Keep those of these whole keys that exist for `ttl_ms` from now on; 0 for no limit."""
+        await self.leases.retrying(lambda: self._keep(keys, ttl_ms))
+
+    async def _keep(self, keys: Sequence[bytes], ttl_ms: int) -> None:
         for first in range(0, len(keys), KEPT_AT_ONCE):
             lease = await self.lease_for(ttl_ms)
             puts = [
@@ -134,12 +133,11 @@ class ResultStore:
 
     async def lease_for(self, ttl_ms: int) -> int:
         """Return a lease that keeps keys for at least `ttl_ms`; 0 (no lease) if that is 0."""
-        return await self._leases.lease_for(ttl_ms) if ttl_ms else 0
+        return await self.leases.lease_for(ttl_ms) if ttl_ms else 0
 
     def forget_leases(self) -> None:
         """Create new leases, because the store no longer has the old ones."""
-        self._leases.forget()
-        self.large.forget_leases()
+        self.leases.forget()
 
 
 def _owner(key: bytes) -> bytes:

@@ -161,7 +161,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 return [ops.put(sent, lease=lease), *noted]
 
             log.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
-            with send_once(cluster, self.address, ops.missing(sent), record):
+            with send_once(cluster, self.address, ops.missing(sent), record, self._leases):
                 self.apply_async(entry, advance=False)
         if answer is not None:
             cluster.run(self._entries.plan(schedule, answer.next_unix_ms))

@@ -3,16 +3,23 @@
 Nobody renews these leases. One lease serves many keys: its time to live is a tenth longer than
 requested, and it is used for a tenth of that time or for `KEYS_MAX` keys, whichever comes first. So
 every key is kept at least as long as requested, and at most a third longer.
+
+The store can lose a lease that is still in use here, as after a restore from a backup. So write
+through `retrying`, or pass errors to `forget_if_lost` in a loop that tries again by itself.
 """
 
 import asyncio
-from typing import Protocol, runtime_checkable
+from collections.abc import Awaitable, Callable
+from typing import Protocol, TypeVar, runtime_checkable
 
 from attrs import define
 
+from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.protocol.requests import LeaseGrantReply
 from coord.recipes.parts.timer import Timer
+
+R = TypeVar("R")
 
 KEYS_MAX = 4096
 _KEPT_MS_MAX = LEASE_TTL_MS_MAX * 3 // 4  # a third more still is a valid time to live
@@ -67,6 +74,25 @@ class ExpiryLeases:
                 used = self._used[kept_ms] = _Used(granted.lease, now_unix_ms + use_ms)
             used.keys += endings or keys
             return used.lease
+
+    async def retrying(self, write: Callable[[], Awaitable[R]]) -> R:
+        """Return the result of `write`; if the store has lost a lease, call it once more.
+
+        Args:
+            write: calls `lease_for` and uses the lease. It must be safe to repeat after a refusal.
+        """
+        try:
+            return await write()
+        except Refused as error:
+            if not self.forget_if_lost(error):
+                raise
+        return await write()
+
+    def forget_if_lost(self, error: CoordError) -> bool:
+        """Return whether a write failed for a lost lease; the next one then gets a new lease."""
+        if is_lost := error.code is ErrorCode.LEASE_NOT_FOUND:
+            self.forget()
+        return is_lost
 
     def forget(self) -> None:
         """Create new leases from now on, because the store no longer has the old ones."""

@@ -96,8 +96,7 @@ class Receipts:
             try:
                 await attempt(missing, await leases.lease_for(KEPT_MS, len(missing)))
             except (NotDone, Misuse) as error:
-                if error.code is ErrorCode.LEASE_NOT_FOUND:
-                    leases.forget()
+                if leases.forget_if_lost(error):
                     continue
                 if isinstance(error, Unavailable) and not (found or isinstance(error, Contended)):
                     raise

@@ -131,8 +131,8 @@ class ActivityLog:
                 end = kv.key
             has_more, limit = reply.more, PAGE_RECORDS
 
-    async def _write(self, record: Activity, source: Source, *, may_retry: bool = True) -> None:
-        try:
+    async def _write(self, record: Activity, source: Source) -> None:
+        async def write() -> None:
             record.user, record.source = await user_of(self._client), source
             record.by = record.by or record.user or this_person()
             lease = await self._leases.lease_for(KEPT_MS)
@@ -140,11 +140,11 @@ class ActivityLog:
                 self._places.activity, msgspec.json.encode(record), lease=lease, sequence=True
             )
             await self._client.txn(success=[put])
+
+        try:
+            await self._leases.retrying(write)
         except CoordError as error:
-            self._leases.forget()
-            if error.code is ErrorCode.LEASE_NOT_FOUND and may_retry:  # as after a restore
-                await self._write(record, source, may_retry=False)
-            elif error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller may not write here
+            if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller may not write here
                 log.warning("done, but not recorded", action=record.action, error=str(error))
 
 

@@ -81,7 +81,6 @@ async def take(site: Site, move: Move) -> bool:
     try:
         return (await send(site.client, site.places, move.compare, move.ops)).succeeded
     except Refused as error:
-        if error.code is not ErrorCode.LEASE_NOT_FOUND:
+        if not site.leases.forget_if_lost(error):
             raise
-        site.leases.forget()
         return False

@@ -322,9 +322,8 @@ async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> 
     try:
         reply = await send(site.client, site.places, compare, (*freeing.ops, *anew.ops))
     except Refused as error:
-        if error.code is not ErrorCode.LEASE_NOT_FOUND:
+        if not site.leases.forget_if_lost(error):  # the lease for the ending of the replaced job
             raise
-        site.leases.forget()  # the lease for the ending of the replaced job; nothing was done
         return None
     return made_id(new, reply.replies[len(freeing.ops)]) if reply.succeeded else None
 

@@ -68,9 +68,8 @@ async def drop(site: Site, chunk: Sequence[JobStatus]) -> int:
         except Refused as error:
             # The lease for endings has expired, such as after this machine was suspended; nothing
             # was done.
-            if error.code is not ErrorCode.LEASE_NOT_FOUND:
+            if not site.leases.forget_if_lost(error):
                 raise
-            site.leases.forget()
         except Misuse as error:
             # A durable function and one of its children cannot end in the same transaction.
             if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:

@@ -57,11 +57,19 @@ async def enqueue_rows(
     Raises:
         CoordError: some may have been enqueued; the call can be repeated.
     """
+    full = {} if full is None else full
+    return await store.site.leases.retrying(
+        lambda: _enqueue_missing(store, rows, kept_ms, full, is_ahead=is_ahead)
+    )
+
+
+async def _enqueue_missing(
+    store: JobStore, rows: Sequence[Row], kept_ms: int, full: dict[str, str], *, is_ahead: bool
+) -> dict[str, JobId | str]:
     done: dict[str, JobId | str] = dict(await receipts_of(store, [row.id for row in rows]))
     missing = [row for row in rows if row.id not in done]
     if not missing:
         return done
-    full = {} if full is None else full
     lease = await store.site.leases.lease_for(kept_ms, len(missing))
     try:
         rounds = [
@@ -69,8 +77,6 @@ async def enqueue_rows(
         ]
         return done | {row: job for jobs in rounds for row, job in jobs.items()}
     except (Misuse, Refused, Contended) as error:
-        if error.code is ErrorCode.LEASE_NOT_FOUND:
-            store.site.leases.forget()
         if error.code in (ErrorCode.LEASE_NOT_FOUND, ErrorCode.NO_SPACE):
             raise
         if len(missing) == 1:
@@ -88,7 +94,7 @@ async def enqueue_rows(
                 blocked |= row.keys
             else:
                 free.append(row)
-        done |= await enqueue_rows(store, free, is_ahead=is_ahead, kept_ms=kept_ms, full=full)
+        done |= await _enqueue_missing(store, free, kept_ms, full, is_ahead=is_ahead)
         blocked.update(*(row.keys for row in free if not isinstance(done.get(row.id), JobId)))
     return done
 

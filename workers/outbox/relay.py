@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar
 from attrs import frozen
 
 from coord.aliases import Duration, to_ms, to_seconds
-from coord.errors import CoordError, ErrorCode
+from coord.errors import CoordError
 from coord.protocol.limits import MIB
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob
@@ -297,16 +297,11 @@ class Relay:
         return new if self._app.find(new.job.name) else f"no job function named {new.job.name!r}"
 
     def _in_cluster(self, work: Callable[..., Awaitable[R]], *given: object) -> R:
-        """Run a coroutine function that takes the job store first."""
+        """Run a coroutine function that takes the job store first, and is safe to repeat."""
 
         async def run() -> R:
             store = await self._app.store()
-            try:
-                return await work(store, *given)
-            except CoordError as error:
-                if error.code is ErrorCode.LEASE_NOT_FOUND:  # as after a restore
-                    store.site.leases.forget()
-                raise
+            return await store.site.leases.retrying(lambda: work(store, *given))
 
         return self._app.wait(run())
 

@@ -203,7 +203,7 @@ class _Scheduler:
             if type(error) is not Refused:
                 raise
             log.warning("steps refused", error=str(error))
-            self._leases.forget()  # the lease for a stored ending has expired
+            self._leases.forget_if_lost(error)
             return [False] * len(moves)
 
     def _after(self, known: ScheduleSnapshot, *, done: bool) -> None:

@@ -77,7 +77,7 @@ class StatisticsWriter:
                 await self._client.put(key, value, lease=lease)
                 is_written = True
             except CoordError as error:
-                self._leases.forget()
+                self._leases.forget_if_lost(error)
                 log.warning("cannot write statistics", error=str(error))
                 return
             finally:

@@ -426,7 +426,7 @@ class Committer:
     def _refused(self, batch: _Batch, error: CoordError) -> None:
         """Handle a transaction that the store refuses as it is."""
         self._entries[:0] = batch.entries
-        if isinstance(error, Refused) and error.code is ErrorCode.LEASE_NOT_FOUND:
+        if isinstance(error, Refused) and self._leases.forget_if_lost(error):
             self._check_session()
             # Either the session's lease has ended, or one of those under which results are kept.
             # The latter are replaced first; if that does not help, it is the session's.
@@ -435,7 +435,6 @@ class Committer:
             self._refusals += 1
             if self._refusals > 1:
                 raise SessionLost from error
-            self._leases.forget()
             return
         if not isinstance(error, Misuse | Refused):
             raise error

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from coord.errors import ErrorCode, Refused, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.protocol.requests import LeaseTimeToLive, LeaseTimeToLiveReply
 from coord.recipes.parts.expiry import KEYS_MAX, ExpiryLeases, ttl_class
@@ -67,3 +68,19 @@ async def test_a_time_no_lease_can_live_for_counts_as_the_nearest(ttl_ms: int) -
     left = cluster.store.read(LeaseTimeToLive(lease))
     assert isinstance(left, LeaseTimeToLiveReply)
     assert 0 < left.granted_ms <= LEASE_TTL_MS_MAX
+
+
+@pytest.mark.parametrize(
+    ("code", "tries"), [(ErrorCode.LEASE_NOT_FOUND, 2), (ErrorCode.KEY_NOT_FOUND, 1)]
+)
+@in_loop
+async def test_a_write_is_repeated_once_and_only_for_a_lost_lease(code, tries):
+    leases, used = ExpiryLeases(LocalCluster().client(), HandTimer()), []
+
+    async def write() -> None:
+        used.append(await leases.lease_for(60_000))
+        raise error_from(code)
+
+    with pytest.raises(Refused):
+        await leases.retrying(write)
+    assert len(used) == len(set(used)) == tries
