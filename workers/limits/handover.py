@@ -112,6 +112,10 @@ class Handover:
         """Whether any lane has a permit."""
         return bool(self._permits.keys)
 
+    def has_permit(self, limits: tuple[str, ...]) -> bool:
+        """Return whether one of these limits has a permit."""
+        return any(self._places.permit(name) in self._permits.keys for name in limits)
+
     async def passing(self, freed: Iterable[Freed], involved: Collection[JobId]) -> Passing:
         """Return the steps that pass slots on, as far as that is permitted.
 

@@ -19,6 +19,7 @@ from coord.workers.limits.usage import Usage
 PERMITS_MAX = 64  # every worker watches all of them
 STREAK_MIN = 16  # admissions of a lane before it gets one; for fewer, the writes do not pay
 STREAK_AFTER_RACE = 256
+SLOTS_MAX = 100  # a wider limit is faster with the steward, which admits jobs in bulk
 
 
 class Permit(msgspec.Struct, frozen=True):
@@ -94,7 +95,7 @@ class Permits:
                 continue
             _, limits = lane
             ruled = [name for name in limits if self._usage.has_rule(name)]
-            is_bound = any(map(self._usage.is_just_full, ruled))
+            is_bound = any(self._usage.is_just_full(name, SLOTS_MAX) for name in ruled)
             if is_bound and self._lanes.is_alone(lane, ruled) and self._can_pass_on(ruled):
                 self._issued[lane] = ruled
                 permit = msgspec.msgpack.encode(Permit(limits, conditions(limits)))

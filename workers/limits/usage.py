@@ -141,10 +141,10 @@ class Usage:
         tickets = (each for tickets in self._admitted.values() for each in tickets)
         return sorted({queue_in(each) for each in tickets if is_ticket(each)})
 
-    def is_just_full(self, limit: str) -> bool:
-        """Tell whether a limit counts exactly as many jobs as it allows at once."""
-        rule = rule_for(limit, self._rules).rule
-        return rule is not None and 0 < rule.concurrency == len(self._admitted.get(limit, ()))
+    def is_just_full(self, limit: str, slots_max: int) -> bool:
+        """Tell whether a limit of at most so many slots counts exactly one job for each."""
+        rule, count = rule_for(limit, self._rules).rule, len(self._admitted.get(limit, ()))
+        return rule is not None and 0 < rule.concurrency == count <= slots_max
 
     def can_pass_on(self, limit: str) -> bool:
         """Tell whether a job may take the slot of another: no token is needed, none is too many."""

@@ -304,20 +304,19 @@ class Committer:
         """Return steps that each end many jobs, with the verdicts and records of their rows."""
         if len(entries) < ROWS_MIN:
             return []
-        may_hand_over = self._handover is not None and self._handover.is_permitted
         wants_success = cache(self._wants_success)
         alike: defaultdict[tuple[str, tuple[str, ...], int], dict[_Entry, bytes]] = defaultdict(
             dict
         )
         for entry in entries:
             held, job = entry.held, entry.held.job
-            if entry.is_fenced_out or (may_hand_over and job.limits) or wants_success(job.name):
+            if entry.is_fenced_out or wants_success(job.name):
                 continue
             if (record := bulk_record(held, entry.verdict)) is not None:
                 alike[held.id.queue, job.limits, job.result_ttl_ms][entry] = record
         bulks = []
         for (queue, limits, kept_ms), rows in alike.items():
-            if len(rows) >= ROWS_MIN:
+            if len(rows) >= ROWS_MIN and not (self._handover and self._handover.has_permit(limits)):
                 lease = await self._leases.lease_for(kept_ms, len(rows)) if kept_ms else 0
                 kvs, records = [entry.held.kv for entry in rows], list(rows.values())
                 op = end_many(self._places, queue, limits, self._worker, kvs, records, lease)

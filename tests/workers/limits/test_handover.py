@@ -284,3 +284,12 @@ def _passed_on(seed: int) -> int:
 
 def test_races_with_the_steward_exceed_no_limit_and_leave_no_job_behind() -> None:
     assert sum(map(_passed_on, range(3))) > 50
+
+
+@in_loop
+async def test_the_slots_of_a_wide_limit_are_left_to_the_steward(monkeypatch) -> None:
+    monkeypatch.setattr(permits, "SLOTS_MAX", 1)
+    async with _scene() as scene:
+        assert not await scene.end(2)
+        await scene.go_on()
+        assert await scene.ready() == scene.items(2, 3)
