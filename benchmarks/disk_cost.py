@@ -131,7 +131,7 @@ def jobs(running: Any, count: int, single: int, rate: float) -> None:
         since_bytes, began_s = member.written_bytes, time.monotonic()
         for number, call in enumerate(calls(single)):
             pause(max(began_s + number / rate - time.monotonic(), 0))
-            app.enqueue_many([call])
+            app.enqueue(call)
         await_ended(client, count + single)
         member.report("single jobs", single, since_bytes)
         app.enqueue_many(calls(count // 6))
