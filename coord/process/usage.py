@@ -33,7 +33,7 @@ def own_memory() -> Memory:
 
 def release_free_memory() -> None:
     """Return freed memory to the system, which glibc otherwise keeps for the process."""
-    import ctypes  # only processes that are short of memory need it
+    import ctypes  # most processes never need it
 
     if trim := getattr(ctypes.pythonapi, "malloc_trim", None):
         trim(0)

@@ -13,6 +13,7 @@ from coord.protocol.requests import MachineStatus
 
 _FRESH_S = 5.0
 _TIGHT_FRESH_S = 0.5  # while less memory is left than is used
+_GROWTH_BYTES = 8 * 1024 * 1024  # between two readings: a burst, whose buffers can be returned
 _PROCESS = Path("/proc/self")
 _GROUPS = Path("/sys/fs/cgroup")
 # By version of control groups: the files of the limit and the use, and the prefix of statistics.
@@ -36,7 +37,7 @@ class Resources:
         is_tight = 0 <= self._last.memory_left_bytes < self._last.memory_bytes
         if now_s - self._read_s >= (_TIGHT_FRESH_S if is_tight else _FRESH_S):
             self._read_s = now_s
-            if is_tight:
+            if is_tight or own_memory().resident - self._last.memory_bytes > _GROWTH_BYTES:
                 release_free_memory()
             files_open, files_max = open_files(), resource.getrlimit(resource.RLIMIT_NOFILE)[0]
             used_bytes, left_bytes = own_memory().resident, _memory_left_bytes()

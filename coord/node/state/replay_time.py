@@ -11,8 +11,7 @@ _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a membe
 _QUIET_SAMPLES = 5  # in a row: a snapshot in a short lull would slow down the next load
 _PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
 _BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
-_BUSY_LIMITS = 1.5  # a busy member takes an incremental snapshot after so many times the limit,
-_BUSY_KEYS_MS = 200  # and a millisecond for so many unpacked keys, all of which it has to visit
+_BUSY_KEYS_MS = 200  # a busy member waits a millisecond for so many keys that a snapshot must visit
 
 
 class ReplayTime:
@@ -60,7 +59,7 @@ class ReplayTime:
         """Like `is_due`, for an incremental snapshot, whose cost follows the changes."""
         if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
             return False
-        busy_ms = max(_BUSY_LIMITS * self._limit_ms, unpacked_keys / _BUSY_KEYS_MS)
+        busy_ms = unpacked_keys / _BUSY_KEYS_MS
         # Keys are packed only between snapshots.
         has_paused = self._now_ms - self._since_ms >= 2 * self._took_ms
         return has_paused and (self.is_quiet or self.spent_ms >= busy_ms)
