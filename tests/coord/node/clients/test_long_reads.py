@@ -1,7 +1,7 @@
 """Reads that a member answers between its other work."""
 
-from coord.protocol.frames import ReadFrame, WriteFrame
-from coord.protocol.requests import Put, Range
+from coord.protocol.frames import ReadFrame, ReadReply, WriteFrame
+from coord.protocol.requests import Put, Range, RangeReply
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.packer import PackingSettings
 from tests.coord.node.one_of_three import ROUTE, Leader
@@ -20,5 +20,8 @@ def test_one_key_at_an_archived_revision_is_searched_in_parts():
     leader.send(ReadFrame(1, True, (Range(b"key", revision=5),)))
     assert 0 < store.meter.work - before < 4_000
     leader.pass_ms(500)
-    (reply,) = leader.clients.take(ROUTE)[-1].replies
+    answer = leader.clients.take(ROUTE)[-1]
+    assert isinstance(answer, ReadReply)
+    (reply,) = answer.replies
+    assert isinstance(reply, RangeReply)
     assert [kv.value for kv in reply.kvs] == [b"old"]
