@@ -117,7 +117,7 @@ def main(context: click.Context, python: str, port: int) -> None:
 
 @main.command()
 @click.option("--jobs", "count", default=300_000, show_default=True, help="Run in bursts.")
-@click.option("--single", default=12_000, show_default=True, help="Then enqueued one by one.")
+@click.option("--single", default=12_000, show_default=True, help="Then one by one, twice.")
 @click.option("--rate", default=50.0, show_default=True, help="Of those, per second.")
 @click.pass_obj
 def jobs(running: Any, count: int, single: int, rate: float) -> None:
@@ -128,14 +128,16 @@ def jobs(running: Any, count: int, single: int, rate: float) -> None:
             await_ended(client, done)
         await_ended(client, count)
         member.report("jobs in bursts", count)
-        since_bytes, began_s = member.written_bytes, time.monotonic()
-        for number, call in enumerate(calls(single)):
-            pause(max(began_s + number / rate - time.monotonic(), 0))
-            app.enqueue(call)
-        await_ended(client, count + single)
-        member.report("single jobs", single, since_bytes)
+        # The next snapshots still write, and then pack, the last jobs of the bursts.
+        for runs, what in enumerate(("single jobs after the bursts", "more single jobs"), 1):
+            since_bytes, began_s = member.written_bytes, time.monotonic()
+            for number, call in enumerate(calls(single, runs)):
+                pause(max(began_s + number / rate - time.monotonic(), 0))
+                app.enqueue(call)
+            await_ended(client, count + runs * single)
+            member.report(what, single, since_bytes)
         app.enqueue_many(calls(count // 6))
-        await_ended(client, count + single + count // 6)
+        await_ended(client, count + 2 * single + count // 6)
         member.restart()
 
 
