@@ -148,7 +148,9 @@ def _lease(rights: Rights, lease: int, keys_of: KeysOf) -> str:
         return ""
     for key in keys_of(lease):
         if lacking := _write(rights, key):
-            return f"{lacking}, which hangs on the same lease"
+            if _read(rights, key, b""):  # the request did not name it, so the refusal must not
+                return "write of all keys of the lease"
+            return f"{lacking}, which is attached to the same lease"
     return ""
 
 
@@ -159,8 +161,8 @@ def _revoke(rights: Rights, op: LeaseRevoke, keys_of: KeysOf) -> str:
 def _time_to_live(rights: Rights, op: LeaseTimeToLive, keys_of: KeysOf) -> str:
     if op.keys and not rights.is_root:
         for key in keys_of(op.lease):
-            if lacking := _read(rights, key, b""):
-                return lacking
+            if _read(rights, key, b""):
+                return "read of all keys of the lease"
     return _anything(rights, op, keys_of)
 
 

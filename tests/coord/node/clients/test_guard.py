@@ -269,6 +269,9 @@ def test_a_lease_takes_only_keys_that_its_user_may_write():
     assert [getattr(reply, "code", 0) for reply in refused] == [_DENIED] * 3
     (told,) = node.read(LeaseTimeToLive(5, keys=True)).replies
     assert told.code == _DENIED
+    for reply in (*refused, told):
+        assert "all keys of the lease" in str(reply)
+        assert "roots" not in str(reply)
 
 
 def test_all_keys_means_all_but_the_clusters_own():
