@@ -28,7 +28,6 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 
 KEPT_MS = DAY_MS
-_NOTED_AT_ONCE = 250
 IdempotencyKey = Annotated[
     str,
     msgspec.Meta(
@@ -129,23 +128,12 @@ async def enqueue_once(
 
     async def attempt(missing: list[int], lease: int) -> None:
         news = await build()
-        ids = await receipts.store.enqueue_many(
+        await receipts.store.enqueue_many(
             replace(
                 news[at], receipts=(receipts.at(at),), guards=receipts.guards(at), note_lease=lease
             )
             for at in missing
         )
-        # A call that gave way to the holder of its unique key has written nothing.
-        notes = [
-            ops.txn(receipts.guards(at), [ops.put(receipts.at(at) + job.encode(), lease=lease)])
-            for at, job in zip(missing, ids, strict=True)
-            if news[at].job.unique
-        ]
-        try:
-            for start in range(0, len(notes), _NOTED_AT_ONCE):
-                await receipts.store.client.txn(success=notes[start : start + _NOTED_AT_ONCE])
-        except NotDone as error:
-            raise MaybeDone(f"a receipt could not be written: {error}") from error
 
     return [JobId.parse(created_id(each)) for each in await receipts.complete(count, attempt)]
 

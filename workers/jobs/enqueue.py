@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from itertools import takewhile
 from typing import cast
 
 import msgspec
@@ -57,6 +58,7 @@ _POLICIES = tuple(WhenTaken)
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
 BUILT_AT_ONCE = 32  # jobs built before other tasks of the event loop get a turn
 _TRIES_WITH_RECEIPTS = 3  # the usual obstacle is the receipt of somebody faster, and that stays
+_DROPPED_AT_ONCE = 250  # nested transactions share the limit of operations with their parent
 _OP_BYTES = 80  # of a put, beside its key and the job
 _STR = {str}
 
@@ -244,6 +246,7 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     """
     has_it = has_key(site.places.unique(new.job.unique), taken)
     if new.when_taken is WhenTaken.KEEP:
+        await _record_dropped(site, [(new, has_it)])
         return has_it
     if new.when_taken is WhenTaken.REJECT:
         raise DuplicateJob(has_it)
@@ -266,6 +269,23 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     return await _replace(site, new, taken, found)
 
 
+async def _record_dropped(site: Site, dropped: Iterable[tuple[NewJob, JobId]]) -> None:
+    """Write the receipts of calls that give way to the holders of their unique keys.
+
+    No later call may be enqueued before that. After a crash, a dropped call would be repeated,
+    find its key free, and run after the later one.
+    """
+    steps = [
+        ops.txn(new.guards, _receipt_puts(new, holder)) for new, holder in dropped if new.receipts
+    ]
+    for start in range(0, len(steps), _DROPPED_AT_ONCE):
+        await site.client.txn(success=steps[start : start + _DROPPED_AT_ONCE])
+
+
+def _receipt_puts(new: NewJob, job_id: JobId) -> list[Put]:
+    return [ops.put(each + job_id.encode(), lease=new.note_lease) for each in new.receipts]
+
+
 async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) -> JobId | None:
     """Join the job that has the key if it is sure to run again; otherwise enqueue the next one."""
     assert found.job is not None
@@ -282,8 +302,7 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) 
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
     move = _from_origin(site.places, new, move)
     if new.receipts:
-        noting = (ops.put(each + found.id.encode(), lease=new.note_lease) for each in new.receipts)
-        move = Move((*move.compare, *new.guards), (*move.ops, *noting))
+        move = Move((*move.compare, *new.guards), (*move.ops, *_receipt_puts(new, found.id)))
     reply = await send(site.client, site.places, move.compare, move.ops, [ops.get(found.kv.key)])
     if reply.succeeded:
         return found.id
@@ -561,6 +580,10 @@ class _Batch:
 
     async def _see_to_taken(self, chunk: _Chunk, taken: dict[str, JobId]) -> bool:
         """Apply the policies of jobs whose keys are taken; the others are the next to be sent."""
+        blocked = (each.new for each in chunk.placed if each.new.job.unique in taken)
+        reached = takewhile(lambda new: new.when_taken is not WhenTaken.REJECT, blocked)
+        dropped = (new for new in reached if new.when_taken is WhenTaken.KEEP)
+        await _record_dropped(self._site, ((new, taken[new.job.unique]) for new in dropped))
         free = _Chunk()
         joining: list[_Placed] = []
         for placed in chunk.placed:

@@ -49,7 +49,7 @@ class NewJob(msgspec.Struct, frozen=True):
         note_lease: the lease of the note and the receipts; 0 for none.
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
-        receipts: prefixes like `note`, which are also written if it joins a debounced job.
+        receipts: prefixes like `note`, which are also written if another job stands for it.
     """
 
     queue: str

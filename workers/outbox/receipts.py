@@ -9,7 +9,7 @@ If the later call counts, as with debounce, that row leaves a mark, to which ear
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -72,10 +72,7 @@ async def _enqueue_missing(
         return done
     lease = await store.site.leases.lease_for(kept_ms, len(missing))
     try:
-        rounds = [
-            await _enqueue(store, each, lease, is_ahead=is_ahead) for each in _rounds(missing)
-        ]
-        return done | {row: job for jobs in rounds for row, job in jobs.items()}
+        return done | await _enqueue(store, missing, lease, is_ahead=is_ahead)
     except (Misuse, Refused, Contended) as error:
         if error.code in (ErrorCode.LEASE_NOT_FOUND, ErrorCode.NO_SPACE):
             raise
@@ -97,22 +94,6 @@ async def _enqueue_missing(
         done |= await _enqueue_missing(store, free, kept_ms, full, is_ahead=is_ahead)
         blocked.update(*(row.keys for row in free if not isinstance(done.get(row.id), JobId)))
     return done
-
-
-def _rounds(rows: Sequence[Row]) -> Iterator[Sequence[Row]]:
-    """Split rows so that none follows one of its unique key that may be dropped as a duplicate.
-
-    A dropped row gets its receipt only at the end of its round. After a failure before that, it is
-    tried again, and must not find the key freed by the job of a later row.
-    """
-    start, droppable = 0, set[str]()
-    for at, row in enumerate(rows):
-        if row.new.job.unique in droppable:
-            yield rows[start:at]
-            start, droppable = at, set()
-        if row.new.job.unique and not _gives_way(row):
-            droppable.add(row.new.job.unique)
-    yield rows[start:]
 
 
 async def _enqueue(
