@@ -5,6 +5,7 @@ batch_function       one that takes many jobs in a call
 arguments            checks and converts arguments, with `pydantic_types` and `json_form`
 call, stages         a call with its options, as a job or as part of a pipeline
 catalog              declarations for those who know only a name, with `published` and `shapes`
+rounding             numbers in requests and files that a float cannot hold
 pipeline_data        a pipeline from a file, completed from the catalog
 handle, timeouts     the result of an enqueued job, and why it is late
 context, log_fields  what a running job can use

@@ -25,6 +25,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Context, DurableContext
 from coord.workers.app.pydantic_types import is_of_pydantic, plain_form, validator_of
+from coord.workers.app.rounding import leaves
 from coord.workers.errors import BadArguments
 from coord.workers.jobs.job import JobId
 
@@ -249,6 +250,15 @@ class Signature:
                     real = msgspec.convert(value, hint, str_keys=True, dec_hook=_real)
                     plain[each] = self._plain(each, real)
         return plain
+
+    def decimals(self, name: str, plain: object) -> set[float]:
+        """Return the Decimals that the function gets within a valid argument, as floats."""
+        found = set()
+        for each in leaves(to_plain(self._real(name, plain))):
+            if isinstance(each, str):  # the plain form of a Decimal
+                with suppress(ValueError):
+                    found.add(float(each))
+        return found
 
     def unpack(self, kept: Mapping[str, object]) -> tuple[list[object], dict[str, object]]:
         """Return the positional and named arguments for a call of the function.

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 import msgspec
-from attrs import Factory, frozen
+from attrs import Factory, field, frozen
 
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.mirror import read_all
@@ -17,10 +17,11 @@ from coord.workers.app.arguments import Signature, to_plain
 from coord.workers.app.call import Call
 from coord.workers.app.function import JobType
 from coord.workers.app.published import options_from, signature_from
+from coord.workers.app.rounding import leaves, rounded_numbers, rounding_warning
 from coord.workers.app.runnable import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.encoded import ENCRYPTED, SEAL
+from coord.workers.jobs.encoded import ENCRYPTED, SEAL, split_encoded
 from coord.workers.jobs.functions import KnownFunctions, decode_functions, last_functions_key
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.options import JobOptions
@@ -69,6 +70,11 @@ class Catalog:
     published: Sequence[KnownFunctions] = ()
     checks: bool = True
     warnings: set[str] = Factory(set)
+    _rounded: dict[float, str] = field(factory=dict, init=False)
+
+    def add_source(self, text: str) -> None:
+        """Take the text that arguments were parsed from, so that none is rounded in silence."""
+        self._rounded.update(rounded_numbers(text))
 
     def options(self, name: str) -> JobOptions | None:
         """Return the declared options of a function; None if it is unknown."""
@@ -94,13 +100,31 @@ class Catalog:
 
     def read(self, name: str, texts: Mapping[str, str]) -> dict[str, object]:
         """Return typed arguments in plain form: by their annotations, else as JSON or text."""
+        for text in texts.values():
+            self.add_source(text)
         for each in self._versions(name):
             try:
-                return {arg: to_plain(value) for arg, value in each.signature.read(texts).items()}
+                plain = {arg: to_plain(value) for arg, value in each.signature.read(texts).items()}
             except BadArguments:
                 if self.checks and self.app and self.app.find(name):
                     raise
+            else:
+                for arg, text in texts.items():
+                    if isinstance(plain[arg], dict | list | tuple):  # it was read as JSON
+                        self._check_digits(name, each, arg, guess(text), plain[arg])
+                return plain
         return {arg: guess(text) for arg, text in texts.items()}
+
+    def from_json(self, name: str, args: Mapping[str, object]) -> dict[str, object]:
+        """Return arguments from JSON in plain form; see `Signature.from_json`."""
+        found = next(self._versions(name), None)
+        if found is None:
+            return dict(args)
+        plain = found.signature.from_json(split_encoded(args)[0])
+        for arg, value in plain.items():
+            if value is not args[arg]:
+                self._check_digits(name, found, arg, args[arg], value)
+        return {**args, **plain}
 
     def call(
         self,
@@ -124,12 +148,31 @@ class Catalog:
         found = self._accepting(name, args, [each for each in unseen if each != SEAL])
         if self.checks and found and found.needs_app and (args or SEAL not in unseen):
             raise BadArguments(f"{name} requires encryption; name its application with -A")
+        for arg, value in args.items():
+            self._check_digits(name, found, arg, value, value)
         unknown = "no worker has declared it yet, so it gets default options and is not checked"
         if warning := unknown if found is None else found.warning(args):
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
         options = (found.options if found else JobOptions()).changed(changes)
         is_checked = bool(self.checks and self.app and self.app.find(name))
         return Call(name, dict(args), options, checked=is_checked, codecs=self.codecs(name))
+
+    def _check_digits(
+        self, name: str, found: _Declaration | None, arg: str, parsed: object, plain: object
+    ) -> None:
+        """Refuse an argument if parsing has rounded a Decimal in it; warn of any other number."""
+        if not self._rounded:
+            return
+        numbers = self._rounded.keys() & (each for each in leaves(parsed) if type(each) is float)
+        if not numbers:
+            return
+        if found and self.checks and (lost := numbers & found.signature.decimals(arg, plain)):
+            raise BadArguments(
+                f"{name}: argument {arg!r}: the number {self._rounded[min(lost)]:.50} would be "
+                f"rounded to {min(lost)!r}; put it in quotes, which keeps a Decimal exact"
+            )
+        warning = rounding_warning(self._rounded[min(numbers)])
+        self.warnings.add(f"job {name}: argument {arg!r}: {warning}")
 
     def _accepting(
         self, name: str, args: Mapping[str, object], unseen: Collection[str]

@@ -45,8 +45,9 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
     def completed(call: JobTemplate, stage: Stage) -> JobTemplate:
         path, given = next(written)
         changes = {name: getattr(call, name) for name in given if name not in ("name", "args")}
-        args, encoded = split_encoded(call.args)
         try:
+            call = msgspec.structs.replace(call, args=catalog.from_json(call.name, call.args))
+            args, encoded = split_encoded(call.args)
             found = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
             return _with_options(call, found.options)
         except Misuse as error:

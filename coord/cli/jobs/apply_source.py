@@ -70,6 +70,7 @@ async def _from_file(
             raise Misuse(f"pipeline {source!r}: {error}", ErrorCode.INVALID_OPTION) from None
 
     file = DataFile.read(path)
+    store.schedules.catalog.add_source(file.text)
     try:
         manifest = manifest_from(file.data, store, pipeline)
         name = name or manifest.source or Path(path).stem

@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.data_files import parse_json, read_data
+from coord.cli.jobs.data_files import DataFile, parse_json
 from coord.cli.jobs.moments import moment
 from coord.workers.app.call import Call
 from coord.workers.app.catalog import Catalog
@@ -50,7 +50,7 @@ def typed_args(
     texts = split_pairs(pairs)
     if given is not None and texts:
         raise click.UsageError("--json and NAME=VALUE are mutually exclusive")
-    return catalog.read(name, texts) if given is None else json_object(given)
+    return catalog.read(name, texts) if given is None else json_object(given, catalog)
 
 
 def split_pairs(pairs: Sequence[str]) -> dict[str, str]:
@@ -70,15 +70,17 @@ def split_pairs(pairs: Sequence[str]) -> dict[str, str]:
     return texts
 
 
-def json_object(given: str) -> dict[str, Any]:
+def json_object(given: str, catalog: Catalog | None = None) -> dict[str, Any]:
     """Return the arguments that `--json` gives: an object, or @ and the name of a file with one.
 
     Raises:
         Misuse: invalid JSON, or an unreadable file; the message names the place.
         UsageError: not an object.
     """
-    is_file = given.startswith("@")
-    found = read_data(given[1:]) if is_file else parse_json(given, "--json")
+    file = DataFile.read(given[1:]) if given.startswith("@") else None
+    found = file.data if file else parse_json(given, "--json")
+    if catalog:
+        catalog.add_source(file.text if file else given)
     if not isinstance(found, dict):
         raise click.UsageError("--json needs an object with the arguments by name")
     return found

@@ -25,11 +25,13 @@ def find_pipeline(source: str, catalog: Catalog | None = None) -> Pipeline:
         BadParameter: the module has no pipeline.
         Misuse: the file has no valid pipeline; the message names the place.
     """
+    catalog = catalog or Catalog()
     if names_attribute(source):
-        return encoded_pipeline(_from_module(source), catalog or Catalog())
+        return encoded_pipeline(_from_module(source), catalog)
     file = DataFile.read(source)
+    catalog.add_source(file.text)
     try:
-        return pipeline_from(file.data, catalog or Catalog())
+        return pipeline_from(file.data, catalog)
     except Misuse as error:
         detail = f"{file.name} is not a pipeline: {error} (line {file.line_of(str(error))})"
         raise Misuse(detail, ErrorCode.INVALID_OPTION) from None

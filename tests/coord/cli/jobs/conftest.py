@@ -19,6 +19,7 @@ from coord.cli.jobs.limit import limit
 from coord.cli.jobs.pipeline import pipeline
 from coord.cli.jobs.queue import queue
 from coord.cli.jobs.quota import quota
+from coord.cli.jobs.schedule import schedule
 from coord.cli.jobs.top import top
 from coord.cli.main import CommandLine
 from coord.cli.recipes.connection import AioConnector
@@ -37,6 +38,7 @@ COMMANDS = {
     "pipeline": pipeline,
     "queue": queue,
     "quota": quota,
+    "schedule": schedule,
     "top": top,
 }
 

@@ -1,0 +1,36 @@
+"""Finds the numbers that lose digits when JSON, YAML or TOML is parsed, which makes them floats."""
+
+import re
+from collections.abc import Iterator
+from decimal import Decimal
+
+_TEXT_OR_FLOAT = re.compile(
+    r"""
+    " (?: [^"\\\n] | \\. )*+ "?
+    | (?<![\w.']) ( -? \d[\d_]*+ (?=[.eE]) (?: \.[\d_]++ )? (?: [eE][-+]?\d{1,9} )? ) (?![\w.])
+    """,
+    re.VERBOSE | re.ASCII,
+)
+
+
+def rounded_numbers(source: str) -> dict[float, str]:
+    """Return the numbers in a text that a float cannot hold, as written, by their floats."""
+    written = (each.replace("_", "") for each in set(_TEXT_OR_FLOAT.findall(source)) if each)
+    return {float(each): each for each in written if Decimal(repr(float(each))) != Decimal(each)}
+
+
+def rounding_warning(source: str) -> str:
+    """Return a warning if a float cannot hold some number in a text; else ""."""
+    if not (numbers := rounded_numbers(source)):
+        return ""
+    number, written = min(numbers.items())
+    return f"the number {written:.50} is rounded to {number!r}; for a Decimal, put it in quotes"
+
+
+def leaves(plain: object) -> Iterator[object]:
+    """Yield the single values within plain data."""
+    if isinstance(plain, dict | list | tuple):
+        for each in plain.values() if isinstance(plain, dict) else plain:
+            yield from leaves(each)
+    else:
+        yield plain
