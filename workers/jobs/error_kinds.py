@@ -18,7 +18,7 @@ from coord.protocol.requests import DeleteRange, Put
 from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline, origin
+from coord.workers.jobs.tracebacks import origin, short_headline
 
 TEXT_CHARS_MAX = 200
 _EXCEPTION = re.compile(r"[A-Za-z_][\w.]*(: |$)")
@@ -56,7 +56,7 @@ class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
 def kind_of(job: Job) -> ErrorKind:
     """Return the kind of a job's last error."""
     cause = _last(job).cause
-    line = headline(cause)[: 5 * TEXT_CHARS_MAX]
+    line = short_headline(cause, 5 * TEXT_CHARS_MAX)
     start = found.end() if (found := _EXCEPTION.match(line)) else 0
     message = _template(line[start:], keeps_quotes=line.startswith(_ABOUT_CODE))
     text = line[:start] + message

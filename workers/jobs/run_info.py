@@ -20,7 +20,7 @@ from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
+from coord.workers.jobs.tracebacks import short_headline
 
 PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
 ERROR_CHARS_MAX = 200
@@ -95,7 +95,7 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     @classmethod
     def of_job(cls, ending: JobOutcome) -> "RunOutcome":
         """Return the outcome of a run whose job has this ending."""
-        error = headline(ending.cause)[:ERROR_CHARS_MAX]
+        error = short_headline(ending.cause, ERROR_CHARS_MAX)
         return cls(_STATUSES.get(ending.state, "failed"), ending.ended_unix_ms, error)
 
 

@@ -3,6 +3,7 @@
 import re
 
 from coord.workers.jobs.encoded import described
+from coord.workers.jobs.secret_patterns import hide_url_secrets
 
 _AFTER_ANOTHER = (
     "During handling of the above exception, another exception occurred:",
@@ -35,6 +36,11 @@ def headline(cause: str) -> str:
     return next(
         (line for line in raised if line[:1] != " " and not _opens(line)), lines[-1]
     ).strip()
+
+
+def short_headline(cause: str, chars_max: int) -> str:
+    """Return the start of the headline, without secrets of URLs, which a cut would disguise."""
+    return hide_url_secrets(headline(cause))[:chars_max]
 
 
 def origin(cause: str) -> str:

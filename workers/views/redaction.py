@@ -1,37 +1,44 @@
 """Hides values that look secret, and shortens long ones, before users' data is shown."""
 
 import re
+from enum import IntEnum
 from typing import Any
 
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.job import plain_value
+from coord.workers.jobs.secret_patterns import HIDDEN, hide_url_secrets, mentions_secret
 from coord.workers.reconcile.merge import same
 
 TEXT_CHARS_MAX = 2_000
 PARTS_MAX = 100  # elements shown of a list or an object
-HIDDEN = "(hidden)"
-_SECRET = re.compile(
-    r"pass(word|wd|phrase|code)|secret|token|credential|authorization|cookie"
-    r"|(api|private|access)[-_ ]?key|[-_](pass|pwd)\b",
+_QUANTITY = re.compile(
+    r"tokens|usage|length|limit|budget|expir|(\b|_)(count|max|min|ttl|ms|seconds|days)(\b|_)",
     re.IGNORECASE,
 )
-_URL_PASSWORD = re.compile(r"(://[^\s/:@]*:)[^\s/]+@")
+
+
+class _Secrecy(IntEnum):
+    """What is hidden under a name, at any depth."""
+
+    NONE = 0
+    TEXTS = 1  #: its numbers only measure something, as in "max_tokens"
+    ALL = 2
+
+    def under(self, name: object) -> "_Secrecy":
+        if not mentions_secret(str(name)):
+            return self
+        return max(self, _Secrecy.TEXTS if _QUANTITY.search(str(name)) else _Secrecy.ALL)
 
 
 def redacted(value: object, *, full: bool = False) -> Any:
-    """Return a value for JSON, in which texts under names like "password" are hidden.
+    """Return a value for JSON, without the texts and numbers under names like "password".
 
     Args:
         value: arguments or a result of a job.
         full: do not shorten long values.
     """
     return _redacted(as_json(value), full)
-
-
-def mentions_secret(text: str) -> bool:
-    """Whether a text contains a word such as "password"."""
-    return _SECRET.search(text) is not None
 
 
 def redacted_pipeline(shown: dict[str, Any]) -> dict[str, Any]:
@@ -45,34 +52,35 @@ def redacted_pipeline(shown: dict[str, Any]) -> dict[str, Any]:
 def restored(new: dict[str, object], old: dict[str, object]) -> dict[str, object]:
     """Return edited arguments in which all that is as it was shown has its value from `old`.
 
-    So hidden texts survive, and also what JSON changes, such as bytes and the number 1.0.
+    So hidden values survive, and also what JSON changes, such as bytes and the number 1.0.
 
     Raises:
         BadArguments: it is not clear which value a hidden one stands for.
     """
-    return _restored_entries(new, old, is_secret=False)
+    return _restored_entries(new, old, _Secrecy.NONE)
 
 
-def _redacted(value: Any, full: bool, *, is_secret: bool = False) -> Any:
+def _redacted(value: Any, full: bool, secrecy: _Secrecy = _Secrecy.NONE) -> Any:
     match value:
         case dict():
             parts = {
-                name: _redacted(each, full, is_secret=is_secret or mentions_secret(str(name)))
+                name: _redacted(each, full, secrecy.under(name))
                 for name, each in (value if full else _first(value)).items()
             }
             more = len(value) - len(parts)
             return {**parts, "…": f"and {more} more"} if more else parts
         case list():
             elements = [
-                _redacted(each, full, is_secret=is_secret)
-                for each in (value if full else value[:PARTS_MAX])
+                _redacted(each, full, secrecy) for each in (value if full else value[:PARTS_MAX])
             ]
             more = len(value) - len(elements)
             return [*elements, f"… and {more} more"] if more else elements
         case str():
-            text = HIDDEN if is_secret else _URL_PASSWORD.sub(rf"\1{HIDDEN}@", value)
+            text = HIDDEN if secrecy else hide_url_secrets(value)
             is_cut = len(text) > TEXT_CHARS_MAX and not full
             return f"{text[:TEXT_CHARS_MAX]}… ({len(value)} characters)" if is_cut else text
+        case int() | float() if secrecy is _Secrecy.ALL and not isinstance(value, bool):
+            return HIDDEN
         case _:
             return value
 
@@ -82,47 +90,46 @@ def _first(value: dict[str, Any]) -> dict[str, Any]:
 
 
 def _restored_entries(
-    new: dict[str, object], old: dict[str, object], is_secret: bool
+    new: dict[str, object], old: dict[str, object], secrecy: _Secrecy
 ) -> dict[str, object]:
     return {
-        name: _restored(value, old.get(name), is_secret or mentions_secret(str(name)))
-        for name, value in new.items()
+        name: _restored(value, old.get(name), secrecy.under(name)) for name, value in new.items()
     }
 
 
-def _restored(new: object, old: object, is_secret: bool) -> object:
+def _restored(new: object, old: object, secrecy: _Secrecy) -> object:
     if new == HIDDEN:
-        if not isinstance(old, str):
+        if not (isinstance(old, str) or _is_shown_as(old, new, secrecy)):
             raise BadArguments(f"a value is {HIDDEN}, but its place has changed; enter it again")
         return old
-    if _is_shown_as(old, new, is_secret):
+    if _is_shown_as(old, new, secrecy):
         return old
-    if isinstance(new, str) and f":{HIDDEN}@" in new:
+    if isinstance(new, str) and (f":{HIDDEN}@" in new or f"={HIDDEN}" in new):
         raise BadArguments(f"a changed URL has the password {HIDDEN}; enter it again")
-    if isinstance(new, str) and is_secret and HIDDEN in new:
+    if isinstance(new, str) and secrecy and HIDDEN in new:
         raise BadArguments(f"a changed secret still contains {HIDDEN}; enter all of it again")
     if isinstance(new, dict):
-        return _restored_entries(new, old if isinstance(old, dict) else {}, is_secret)
+        return _restored_entries(new, old if isinstance(old, dict) else {}, secrecy)
     if isinstance(new, list):
         before = old if isinstance(old, list) else []
         return [
-            _restored(each, _origin(new, at, before, is_secret), is_secret)
+            _restored(each, _origin(new, at, before, secrecy), secrecy)
             for at, each in enumerate(new)
         ]
     return new
 
 
-def _origin(new: list[object], at: int, old: list[object], is_secret: bool) -> object:
+def _origin(new: list[object], at: int, old: list[object], secrecy: _Secrecy) -> object:
     """Return the old element that one of an edited list comes from; None if that is unclear."""
     has_place = len(new) == len(old)
-    if has_place and _is_shown_as(old[at], new[at], is_secret):
+    if has_place and _is_shown_as(old[at], new[at], secrecy):
         return old[at]
     if isinstance(new[at], dict | list) and len(old) <= PARTS_MAX:
-        if alike := [each for each in old if _is_shown_as(each, new[at], is_secret)]:
+        if alike := [each for each in old if _is_shown_as(each, new[at], secrecy)]:
             return alike[0] if len(alike) == 1 else None
-        has_place = has_place and not any(_is_shown_as(old[at], each, is_secret) for each in new)
+        has_place = has_place and not any(_is_shown_as(old[at], each, secrecy) for each in new)
     return old[at] if has_place else None
 
 
-def _is_shown_as(stored: object, given: object, is_secret: bool) -> bool:
-    return same(plain_value(_redacted(as_json(stored), full=True, is_secret=is_secret)), given)
+def _is_shown_as(stored: object, given: object, secrecy: _Secrecy) -> bool:
+    return same(plain_value(_redacted(as_json(stored), full=True, secrecy=secrecy)), given)

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.workers.jobs.bad_arguments import BadArguments
+from coord.workers.jobs.tracebacks import short_headline
 from coord.workers.views.redaction import redacted, restored
 
 
@@ -10,6 +11,7 @@ from coord.workers.views.redaction import redacted, restored
     "args",
     [
         {"headers": {"X-Api-Key": "s3same", "Cookie": "id=s3same"}},
+        {"hook": "https://a.example/x?page=2&api_key=s3same", "to": "smtp://a@b.org:s3same@mail"},
         {"tokens": ["s3same", "s3same2"]},
         {"url": "postgres://ann:p@s3same@db/shop", "cache": "redis://:s3same@cache"},
     ],
@@ -32,11 +34,28 @@ def test_all_texts_below_a_secret_name_are_hidden(args):
 
 def test_reordered_secrets_stay_with_their_objects():
     old = [{"id": 1, "value": "a"}, {"id": 2, "value": "b"}]
-    shown = redacted({"secrets": old})["secrets"]
-    assert restored({"secrets": shown[::-1]}, {"secrets": old}) == {"secrets": old[::-1]}
+    shown = redacted({"tokens": old})["tokens"]
+    assert restored({"tokens": shown[::-1]}, {"tokens": old}) == {"tokens": old[::-1]}
 
 
 def test_the_placeholder_does_not_become_part_of_a_secret():
     with pytest.raises(BadArguments, match="enter all of it again"):
         restored({"api_key": "(hidden)new"}, {"api_key": "old"})
     assert restored({"title": "a (hidden) gem"}, {"title": "a"}) == {"title": "a (hidden) gem"}
+
+
+def test_numbers_are_hidden_unless_they_measure_something():
+    secret = {"password": 12345678, "account_token": 1.5, "credentials": {"pin": [1234]}}
+    assert not any(map(str.isdigit, str(redacted(secret))))
+    assert restored(redacted(secret) | {"password": 7}, secret) == secret | {"password": 7}
+    plain = {"max_tokens": 500, "token_usage": {"input": 3}, "has_password": True, "token": None}
+    assert redacted(plain) == plain
+
+
+def test_a_port_before_an_address_is_no_password():
+    line = '{"url":"http://shop:8080","to":"ann@example.org"}'
+    assert redacted(line) == line
+
+
+def test_a_cut_leaves_no_part_of_a_password():
+    assert short_headline("OSError: ftp://ann:s3same@host", 22) == "OSError: ftp://ann:(hi"

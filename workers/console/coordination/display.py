@@ -11,7 +11,8 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.line import lease_name
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.views.redaction import HIDDEN, mentions_secret, redacted
+from coord.workers.jobs.secret_patterns import HIDDEN, mentions_secret
+from coord.workers.views.redaction import redacted
 
 # Searching longer values for secrets would hold up other requests.
 VALUE_BYTES_MAX = 64 * 1024
