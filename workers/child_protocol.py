@@ -9,6 +9,7 @@ one attempt, repeated in all messages about it.
 import struct
 import threading
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 
 import msgspec
 
@@ -500,6 +501,10 @@ def _from_character(data: bytes) -> bytes:
         if byte not in _CONTINUES:
             return data[at:]
     return data
+
+
+step_log: ContextVar[Tail | None] = ContextVar("step log", default=None)
+"""The log of the durable step that runs in this context; its job's log gets the same output."""
 
 
 def _read(data: bytes) -> str:

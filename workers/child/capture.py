@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
 from coord.workers.child.log_lines import JsonLines
-from coord.workers.child_protocol import Tail
+from coord.workers.child_protocol import Tail, step_log
 
 current: contextvars.ContextVar[Tail | None] = contextvars.ContextVar("tail", default=None)
 """The log of the job that runs in this context."""
@@ -55,6 +55,8 @@ class JobLogs:
         log = self.of_caller()
         if log is not None:
             log.add(data)
+        if (step := step_log.get()) is not None:
+            step.add(data)
         if for_worker is None and self.as_json:
             writer = log if log in self._open else None  # a thread may outlive its job
             lines = JsonLines(dict if writer is None else writer.fields)

@@ -17,6 +17,7 @@ from coord.workers.app.call import Call as JobCall
 from coord.workers.app.context import CancelSignal, Declaration, DurableContext, Linked, body_here
 from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult
 from coord.workers.app.lazy import lazy
+from coord.workers.child_protocol import step_log
 from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Question, Request, encode
@@ -366,10 +367,11 @@ class FlowBase(DurableContext):
 def in_step(step: Invoke) -> Iterator[None]:
     """Mark code in a `with` block as a step: it may do anything, except use its flow."""
     body, before = body_here.set(None), _step_here.set(step)
-    emitted = _emitted_here.set({})
+    emitted, log = _emitted_here.set({}), step_log.set(step.log)
     try:
         yield
     finally:
+        step_log.reset(log)
         _emitted_here.reset(emitted)
         _step_here.reset(before)
         body_here.reset(body)

@@ -31,6 +31,7 @@ class HistoryEntry:
         arguments: those of a step by name, each cut short; None if there are none.
         result: its result in plain form; None if it has none.
         error: why its last failed attempt has failed.
+        log: the end of what the attempts of a step have printed and logged.
     """
 
     name: str
@@ -42,6 +43,7 @@ class HistoryEntry:
     arguments: Any
     result: Any
     error: str
+    log: str = ""
 
 
 def entry_of(job: str, name: str, record: Record, codecs: Codecs | None) -> HistoryEntry:
@@ -60,6 +62,7 @@ def entry_of(job: str, name: str, record: Record, codecs: Codecs | None) -> Hist
         plain(record.arguments, codecs) if record.arguments else None,
         {record.winner: result} if has_value and record.kind is Kind.FIRST else result,
         codecs.decode_output(job, record.error) if codecs else record.error,
+        codecs.decode_output(job, record.log) if codecs else record.log,
     )
 
 

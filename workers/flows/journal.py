@@ -31,6 +31,7 @@ class Journal:
         is_urgent: whether unsent changes must be sent now; others wait for the next write.
         has_progressed: whether this run has completed anything.
         acts: what people have done to the job.
+        log_bytes: the size of the logs of its steps, which never make it full.
     """
 
     def __init__(self) -> None:
@@ -38,6 +39,7 @@ class Journal:
         self.acts: list[JournalLine] = []
         self.is_urgent = False
         self.has_progressed = False
+        self.log_bytes = 0
         self._unsent: dict[str, tuple[Change, ...]] = {}
         self._is_progress_unsent = False
         self._order = 0
@@ -93,7 +95,8 @@ class Journal:
     def drop(self, name: str) -> bool:
         """Forget a record that the caller deletes; return whether there was one."""
         record = self.records.pop(name, None)
-        self._bytes -= _size(record) if record else 0
+        if record is not None:
+            self._count(record, -1)
         return record is not None
 
     def forget_all(self, prefix: str) -> Change:
@@ -132,13 +135,14 @@ class Journal:
         return tuple(lines[-LINES_KEPT:])
 
     def _set(self, name: str, record: Record) -> None:
-        before = self.records.get(name)
-        self._bytes += _size(record) - (_size(before) if before else 0)
+        if (before := self.records.get(name)) is not None:
+            self._count(before, -1)
+        self._count(record, 1)
         self.records[name] = record
 
-
-def _size(record: Record) -> int:
-    return len(record.value) + len(record.types)
+    def _count(self, record: Record, sign: int) -> None:
+        self._bytes += sign * (len(record.value) + len(record.types))
+        self.log_bytes += sign * len(record.log.encode())
 
 
 def putting(name: str, record: Record) -> Change:

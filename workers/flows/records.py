@@ -11,12 +11,13 @@ from enum import IntEnum
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import JournalLine
-from coord.workers.jobs.tracebacks import headline
+from coord.workers.jobs.tracebacks import short_headline
 
 RECORDS_MAX = 100_000  # per job; every member keeps them in memory
 JOURNAL_BYTES_MAX = 64 * 1024 * 1024
+STEP_LOG_BYTES_MAX = 4 * 1024
+LOGS_BYTES_MAX = 1024 * 1024  # of all steps of a job; each replay reads them
 FIRST_ROUND = "0/"
 UNDOING = "@undoing"  # the record that the function has failed or was cancelled, and is undone
 SUSPENDED = "@suspended"  # exists while the function waits for a fix
@@ -93,6 +94,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         keyed_function: the qualified name of the function of a step that has a key.
         constants: for a wait, hashes of the constants in the calling code and of their order.
         has_mutated: whether the arguments of a step have changed while it ran.
+        log: the end of what the attempts of a step have printed and logged, stored like `error`.
     """
 
     kind: Kind
@@ -120,6 +122,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     keyed_function: str = ""
     constants: bytes = b""
     has_mutated: bool = False
+    log: str = ""
 
     @property
     def is_final(self) -> bool:
@@ -158,5 +161,5 @@ def line_of(name: str, record: Record) -> JournalLine:
         max(record.ended_unix_ms - record.started_unix_ms, 0),
         record.attempts,
         record.by,
-        (record.note or described(headline(record.error)))[:200],
+        record.note[:200] or short_headline(record.error, 200),
     )

@@ -32,6 +32,7 @@ class Row(msgspec.Struct, frozen=True):
         arguments: those of a step, each cut short; None if there are none.
         due_unix_ms: when its wait ends; 0 for never.
         error: why its last attempt failed, with the traceback.
+        log: the end of what a step has printed and logged.
     """
 
     line: JournalLine
@@ -42,6 +43,7 @@ class Row(msgspec.Struct, frozen=True):
     arguments: Any = None
     due_unix_ms: int = 0
     error: str = ""
+    log: str = ""
 
 
 def rows(view: FlowView, *, full: bool = False) -> list[Row]:
@@ -79,6 +81,7 @@ def _row(view: FlowView, name: str, record: Record) -> Row:
         entry.arguments,
         record.due_unix_ms,
         described(record.error),
+        described(entry.log),
     )
 
 

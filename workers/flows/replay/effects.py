@@ -3,13 +3,15 @@
 from collections.abc import Generator
 from typing import Any, TypeVar
 
-from attrs import define, frozen
+from attrs import Factory, define, frozen
 
+from coord.workers.child_protocol import Tail
 from coord.workers.flows.messages import (
     Limit,
     Request,
     StepStarted,
 )
+from coord.workers.flows.records import STEP_LOG_BYTES_MAX
 from coord.workers.flows.steps import (
     Step,
 )
@@ -106,6 +108,7 @@ class Invoke:
         started: to be sent before it.
         attempt, attempts_max: the number of this attempt, and of the last one.
         is_cleanup: whether it starts although the job is known to be cancelled, or has failed.
+        log: receives what it prints and logs.
     """
 
     step: Step
@@ -115,6 +118,7 @@ class Invoke:
     attempt: int
     attempts_max: int
     is_cleanup: bool
+    log: Tail = Factory(lambda: Tail(STEP_LOG_BYTES_MAX))
 
 
 Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Request

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from coord.workers.app.context import Context, NoRetry, Retry, Snooze
+from coord.workers.child_protocol import Tail
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import state_of
@@ -18,7 +19,9 @@ from coord.workers.flows.messages import (
     Write,
 )
 from coord.workers.flows.records import (
+    LOGS_BYTES_MAX,
     SHARED_CRASH_NOTE,
+    STEP_LOG_BYTES_MAX,
     Kind,
     Record,
     Status,
@@ -42,9 +45,8 @@ from coord.workers.flows.steps import (
     trace_of,
 )
 from coord.workers.flows.values import can_be_kept
-from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import wait_ms
-from coord.workers.jobs.tracebacks import headline
+from coord.workers.jobs.tracebacks import headline, short_headline
 
 OBJECTS_MAX = 1_000
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
@@ -130,18 +132,32 @@ class StepCalls:
             if record.due_unix_ms and not run.is_due(record):
                 yield from run.wait(Wait(record.due_unix_ms))
                 continue
+            invoke = self._invoke(call, step, record)
             try:
-                result = yield self._invoke(call, step, record)
+                result = yield invoke
             except Exception as error:  # noqa: BLE001 - any error of a step is recorded
                 if isinstance(error, TypeError) and not step.fits_signature:
                     run.suspend_for_bug(error, call.line)  # of the body: the step has not run
                 run.check()
-                record = self._with_mutation(call, step, record)
+                record = self._with_mutation(call, step, self._with_log(record, invoke))
                 record = run.journal.keep(call.name, self._failed(call, step, record, error))
             else:
-                record = self._with_mutation(call, step, record)
+                record = self._with_mutation(call, step, self._with_log(record, invoke))
                 record = self._returned(call, step, kind, record, result)
         return record
+
+    def _with_log(self, record: Record, invoke: Invoke) -> Record:
+        """Return a record whose log ends with the output of an attempt."""
+        if not invoke.log.written:
+            return record
+        if self._run.journal.log_bytes >= LOGS_BYTES_MAX:
+            return replace(record, log="(not kept: the step logs are full)")
+        values, log = self._run.values, Tail(STEP_LOG_BYTES_MAX)
+        try:
+            log.add((values.unseal_text(record.log) + invoke.log.text()).encode())
+            return replace(record, log=values.seal_text(log.text()))
+        except StorageUnavailable:  # the step must not run again for the sake of its log
+            return replace(record, log="(not kept: the storage was unavailable)")
 
     def _with_mutation(self, call: Call, step: Step, record: Record) -> Record:
         """Return a record that tells whether its step has changed its arguments."""
@@ -188,10 +204,10 @@ class StepCalls:
             record = replace(record, attempts=record.attempts + 1, due_unix_ms=0, error_kind="")
             return run.finish(call, record, Status.FAILED, error=cause)
         if len(value) + len(shape) > LARGE_VALUE_BYTES:
-            record = replace(record, arguments=b"", error="")
+            record = replace(record, arguments=b"", error="", log="")
         return run.finish(
             call, record, Status.DONE, attempts=record.attempts + 1, due_unix_ms=0, value=value,
-            types=shape, error=record.error and described(headline(record.error))[:200],
+            types=shape, error=record.error and short_headline(record.error, 200),
             is_lazy=step.options.lazy,
         )  # fmt: skip
 
