@@ -132,6 +132,23 @@ async def send_signal(
     raise Contended
 
 
+def is_awaited(found: JobStatus | None, name: str) -> bool | None:
+    """Tell whether a job waits for a signal; None if it runs, is about to, or may not be read."""
+    if found is None or found.job is None or found.state not in (State.LATER, State.DEAD):
+        return None
+    return found.state is State.LATER and name in found.job.signals
+
+
+def signal_warning(found: JobStatus | None, name: str) -> str:
+    """Return why a job will not consume a signal now; "" if it will, or that is not known."""
+    if found is None or found.job is None or is_awaited(found, name) is not False:
+        return ""
+    if found.state is State.DEAD:
+        return f"job {found.id} is dead; the signal {name!r} is kept for its retry"
+    awaited = " or ".join(map(repr, found.job.signals)) or "no signal"
+    return f"job {found.id} waits for {awaited}; the signal {name!r} is kept for a later wait"
+
+
 async def signal_or_start(
     site: Site, new: NewJob, name: str, value: bytes, by: str, idempotency_key: str | None
 ) -> JobId:

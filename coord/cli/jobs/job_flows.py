@@ -10,9 +10,11 @@ from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
-from coord.workers.flows.plaintext import refuse_plaintext
+from coord.workers.app.rounding import rounding_warning
+from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
 
 IDEMPOTENCY_KEY = click.option(
@@ -46,7 +48,14 @@ async def checked_value(
     value = typed_value(text)
     if not plaintext:
         await refuse_plaintext(store.site, job, value, named_codecs(), "--plaintext")
+    if text and not isinstance(value, str):
+        _warn(rounding_warning(text))
     return value
+
+
+def _warn(warning: str) -> None:
+    if warning:
+        click.echo(f"coord: {warning}", err=True)
 
 
 def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
@@ -77,15 +86,18 @@ async def signal(
 ) -> None:
     """Send a signal to a durable function, for its next `flow.wait(NAME)`.
 
-    VALUE is JSON, or else text; without one, it is null.
+    VALUE is JSON, or else text; without one, it is null. The command warns if the function is
+    dead or waits for something else, and the signal is kept.
 
     \b
     Example:
         coord job signal orders:5000000000000012a0000 approved true
     """
     checked = await checked_value(store, job_id, value, plaintext)
+    found = await find_if_allowed(store.site, job_id)
     await store.signal(job_id, name, checked, by=by, idempotency_key=idempotency_key)
-    _print(form, job_id, f"was sent {name}", signal=name)
+    _print(form, job_id, f"was sent {name}", signal=name, awaited=is_awaited(found, name))
+    _warn(signal_warning(found, name))
 
 
 @click.command(name="wake")

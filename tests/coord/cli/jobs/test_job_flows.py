@@ -202,3 +202,13 @@ def test_published_functions_tell_that_a_signal_needs_the_key(
         refusal = coord_command("job", *line.format(job=handle.id).split()).stderr
         assert ("requires encryption" if required else "this value would not be") in refusal
         assert len(kit.jobs()) == 1
+
+
+def test_a_misspelt_signal_and_a_rounded_value_are_reported(shop, kit, coord_command):
+    job = shop.fulfil.enqueue().id
+    kit.advance(minutes=1)
+    warnings = coord_command("job", "signal", job, "paked", "1.000000000000000001").stderr
+    assert "waits for 'packed'; the signal 'paked' is kept" in warnings
+    assert "is rounded to 1.0" in warnings
+    sent = coord_command("job", "signal", job, "packed", "true", "-w", "json")
+    assert (json.loads(sent.stdout)["awaited"], sent.stderr) == (True, "")
