@@ -363,11 +363,23 @@ class ScheduleStore:
         """Return how the schedules that code or files declare differ from these, by name."""
     def pause(self, name: str, *, by: str = ..., why: str = ...) -> int:
         """Stop a schedule until it is resumed; jobs already enqueued continue."""
-    def resume(self, name: str, *, by: str = ..., why: str = ...) -> int:
+    def resume(
+        self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
+    ) -> int:
         """Resume a schedule. Due times during the pause are skipped; see `backfill`."""
-    def remove(self, name: str, *, by: str = ..., why: str = ...) -> int:
+    def remove(
+        self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
+    ) -> int:
         """Remove a schedule; its history remains, and `undo` restores it."""
-    def undo(self, name: str, *, to: int | None = ..., by: str = ..., why: str = ...) -> int:
+    def undo(
+        self,
+        name: str,
+        *,
+        to: int | None = ...,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+    ) -> int:
         """Restore the previous version, or version `to`, as a new edit that applies from now on."""
     def forget(self, name: str) -> int:
         """Remove a schedule with its state and history; only its jobs remain."""
@@ -378,6 +390,7 @@ class ScheduleStore:
         overlap: bool = ...,
         due: Day | None = ...,
         params: Mapping[str, object] | None = ...,
+        revision: int | None = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
     def plan_backfill(
@@ -401,6 +414,7 @@ class ScheduleStore:
         max_running: int | None = ...,
         params: Mapping[str, object] | None = ...,
         by: str = ...,
+        revision: int | None = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
     def backfill(

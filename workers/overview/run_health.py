@@ -40,6 +40,7 @@ class ScheduleHealth:
         schedule, state, backfill: as stored.
         missed_deadline: the last deadline that it has missed, if any.
         is_overdue: whether neither the run of that deadline nor a later one has caught up.
+        revision: that of the schedule.
     """
 
     schedule: Schedule
@@ -47,6 +48,7 @@ class ScheduleHealth:
     backfill: Backfill | None
     missed_deadline: MissedDeadline | None
     is_overdue: bool
+    revision: int | None = None
 
     @property
     def skipping(self) -> int:
@@ -109,7 +111,9 @@ async def _schedules(site: Site) -> tuple[ScheduleHealth, ...]:
         backfill = decode(backfills[name], Backfill) if name in backfills else None
         missed = decode(late[name], MissedDeadline) if name in late else None
         is_overdue = missed is not None and await _is_overdue(site, schedule, missed)
-        found.append(ScheduleHealth(schedule, states[name], backfill, missed, is_overdue))
+        found.append(
+            ScheduleHealth(schedule, states[name], backfill, missed, is_overdue, spec.mod_revision)
+        )
     return tuple(found)
 
 

@@ -150,7 +150,9 @@ class EditContext:
         if is_new_rule(new.rule):
             await features.require(Feature.CALENDARS, f"the rule of schedule {new.name!r}")
 
-    async def undo(self, name: str, to: int | None, by: str, why: str) -> int:
+    async def undo(
+        self, name: str, to: int | None, by: str, why: str, revision: int | None = None
+    ) -> int:
         """Restore a version; see `ScheduleStore.undo`."""
         check_name("schedule", name)
         history = await read_history(self.client, self.places, name)
@@ -160,6 +162,8 @@ class EditContext:
         was = None if number == 0 else find_version(history, number).edit.schedule
         # Required below, so that an edit made since the history was read is not overwritten.
         stands_at = 0 if history[-1].edit.schedule is None else history[-1].revision
+        if revision not in (None, stands_at):
+            raise ScheduleChanged(name, stands_at)
         return await self.edit(
             name, EditAuthor("undo", by, why, number), lambda old: was, stands_at
         )

@@ -24,6 +24,7 @@ from coord.workers.errors import (
     NoBackfill,
     NotEnded,
     PipelineEnded,
+    ScheduleChanged,
     StillFilling,
     UnknownJob,
     UnknownPipeline,
@@ -60,16 +61,21 @@ Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
 
 
-async def known_schedule(desk: EditContext, name: str) -> ScheduleSnapshot:
+async def known_schedule(
+    desk: EditContext, name: str, revision: int | None = None
+) -> ScheduleSnapshot:
     """Return a schedule with its state, which is a new one if it has none yet.
 
     Raises:
         UnknownSchedule: there is no schedule of this name.
+        ScheduleChanged: it does not have the given revision.
     """
     check_name("schedule", name)
     known = await read_schedule(desk.client, desk.places, name)
     if known is None:
         raise UnknownSchedule(name)
+    if revision not in (None, known.revision):
+        raise ScheduleChanged(name, known.revision)
     if known.state is None:
         known = evolve(known, state=ScheduleState(settled_unix_ms=desk.timer.now_unix_ms()))
     return known
@@ -96,11 +102,12 @@ async def run(
     overlap: bool,
     due: Day | None = None,
     params: Mapping[str, object] | None = None,
+    revision: int | None = None,
 ) -> StartedId:
     """Start one run of a schedule; see `ScheduleStore.run`."""
     prefix = desk.places.standing(name)
     for _ in range(TRIES_MAX):
-        known, now = await known_schedule(desk, name), desk.timer.now_unix_ms()
+        known, now = await known_schedule(desk, name, revision), desk.timer.now_unix_ms()
         move = run_now(
             desk.places,
             known,
@@ -191,6 +198,7 @@ class BackfillRequest:
     max_running: int | None = None
     params: Mapping[str, object] = field(factory=dict)
     by: str = ""
+    revision: int | None = None
 
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
@@ -256,7 +264,7 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
     """Store a backfill for the steward, and return its due times."""
     key, user = desk.places.backfill(name), await user_of(desk.client)
     for _ in range(TRIES_MAX):
-        known = await known_schedule(desk, name)
+        known = await known_schedule(desk, name, request.revision)
         times = await select_dues(desk, known, request)
         if known.backfill is not None:
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")

@@ -228,7 +228,9 @@ class ScheduleStore:
         return await self._switch(name, EditAuthor("pause", by, why), paused=True)
 
     @recorded("schedule", is_rare=True)
-    async def resume(self, name: str, *, by: str = "", why: str = "") -> int:
+    async def resume(
+        self, name: str, *, by: str = "", why: str = "", revision: int | None = None
+    ) -> int:
         """Resume a schedule. Due times during the pause are skipped; see `backfill`.
 
         Returns:
@@ -236,11 +238,16 @@ class ScheduleStore:
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
         """
-        return await self._switch(name, EditAuthor("resume", by, why), paused=False)
+        return await self._switch(
+            name, EditAuthor("resume", by, why), paused=False, revision=revision
+        )
 
     @recorded("schedule")
-    async def remove(self, name: str, *, by: str = "", why: str = "") -> int:
+    async def remove(
+        self, name: str, *, by: str = "", why: str = "", revision: int | None = None
+    ) -> int:
         """Remove a schedule; its history remains, and `undo` restores it.
 
         With `by`, it is a person's edit, and stays removed although a program declares it.
@@ -250,17 +257,26 @@ class ScheduleStore:
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
         """
 
         def change(old: Schedule | None) -> None:
             there(old, name)
 
-        revision = await self._desk.edit(name, EditAuthor("remove", by, why), change)
+        revision = await self._desk.edit(name, EditAuthor("remove", by, why), change, revision)
         await self._reconciler.replaced("schedule", name, by)
         return revision
 
     @recorded("schedule", is_rare=True)
-    async def undo(self, name: str, *, to: int | None = None, by: str = "", why: str = "") -> int:
+    async def undo(
+        self,
+        name: str,
+        *,
+        to: int | None = None,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+    ) -> int:
         """Restore the previous version, or version `to`, as a new edit that applies from now on.
 
         An undo directly after an undo goes one version further back.
@@ -270,9 +286,9 @@ class ScheduleStore:
 
         Raises:
             NothingToUndo: there is no such version.
-            ScheduleChanged: there was a concurrent edit.
+            ScheduleChanged: there was a concurrent edit, or one since `revision`.
         """
-        return await self._desk.undo(name, to, by, why)
+        return await self._desk.undo(name, to, by, why, revision)
 
     @recorded("schedule")
     async def forget(self, name: str) -> int:
@@ -306,6 +322,7 @@ class ScheduleStore:
         overlap: bool = False,
         due: Day | None = None,
         params: Mapping[str, object] | None = None,
+        revision: int | None = None,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
@@ -321,10 +338,13 @@ class ScheduleStore:
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
             NotEnded: its previous job, `job_id`, has not ended.
             Misuse: `due` is not one past due time, or a parameter is unknown or of another type.
         """
-        return await manual_runs.run(self._desk, name, overlap=overlap, due=due, params=params)
+        return await manual_runs.run(
+            self._desk, name, overlap=overlap, due=due, params=params, revision=revision
+        )
 
     async def plan_backfill(
         self,
@@ -355,6 +375,7 @@ class ScheduleStore:
         max_running: int | None = None,
         params: Mapping[str, object] | None = None,
         by: str = "",
+        revision: int | None = None,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
@@ -377,6 +398,7 @@ class ScheduleStore:
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
+            ScheduleChanged: `revision` is given, and the schedule has another.
             StillFilling: the previous backfill has not ended.
             Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
             Refused: the history is too short for `failed` or `missing`, or a worker of an older
@@ -384,7 +406,7 @@ class ScheduleStore:
         """
         zone = (await self.find(name)).schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
-        request = BackfillRequest(*period, failed, missing, max_running, params or {}, by)
+        request = BackfillRequest(*period, failed, missing, max_running, params or {}, by, revision)
         times = await manual_runs.start_backfill(self._desk, name, request)
         return tuple(local_time(due, zone) for due in times)
 
@@ -539,11 +561,13 @@ class ScheduleStore:
     async def _catalog(self) -> Catalog:
         return await read_catalog(self.client, self.places.space, self._app)
 
-    async def _switch(self, name: str, signed: EditAuthor, *, paused: bool) -> int:
+    async def _switch(
+        self, name: str, signed: EditAuthor, *, paused: bool, revision: int | None = None
+    ) -> int:
         def change(old: Schedule | None) -> Schedule:
             return msgspec.structs.replace(there(old, name), paused=paused)
 
-        return await self._desk.edit(name, signed, change)
+        return await self._desk.edit(name, signed, change, revision)
 
     async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
         kv = only(await self.client.get(self.places.state(name)))
