@@ -125,14 +125,18 @@ def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
         return
     health = next((each for each in runs.schedules if each.schedule.name == name), None)
     if health and health.backfill and health.backfill.paused:
-        yield Offer("Resume the backfill", f"/api/schedules/{name}/backfill/resume")
+        period = {"period": (health.backfill.after_unix_ms, health.backfill.until_unix_ms)}
+        path = f"/api/schedules/{name}/backfill/resume"
+        yield Offer("Resume the backfill", path, period, f"Resume the backfill of {name}?")
     elif not (health and (health.skipping or health.is_overdue)):  # a new run would not help
-        yield Offer("Run now", f"/api/schedules/{name}/run", question=f"Run schedule {name} now?")
+        shown = {"revision": health.revision} if health else {}
+        yield Offer("Run now", f"/api/schedules/{name}/run", shown, f"Run schedule {name} now?")
 
 
 def _queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
     if "pause" in queue.shut:
-        yield Offer("Resume", f"/api/queues/{queue.name}/resume")
+        question = f"Resume queue {queue.name}? Its waiting jobs then start."
+        yield Offer("Resume", f"/api/queues/{queue.name}/resume", question=question)
     if dead := queue.counts[State.DEAD]:
         match = {"queue": [queue.name], "state": [State.DEAD.value], "until_revision": revision}
         question = f"Retry {dead} dead {'jobs' if dead > 1 else 'job'} of {queue.name}?"
@@ -147,6 +151,7 @@ async def _gates(console: Console) -> AsyncIterator[Need]:
         except Refused:
             continue  # it was removed in the meantime
         if found.signals:
+            since = found.state.since_unix_ms
             behind = f"; {_jobs(found.ready)} behind it" if gate.queue else ""
             yield Need(
                 "waits",
@@ -155,7 +160,9 @@ async def _gates(console: Console) -> AsyncIterator[Need]:
                 (f"waits for somebody to approve {' and '.join(found.signals)}{behind}",),
                 (gate.note,) if gate.note else (),
                 tuple(
-                    _signal(f"/api/gates/{gate.name}", signal, f"gate {gate.name}")
+                    _signal(
+                        f"/api/gates/{gate.name}", signal, f"gate {gate.name}", since_unix_ms=since
+                    )
                     for signal in found.signals
                 ),
             )
@@ -192,10 +199,10 @@ def _jobs(ready: int) -> str:
     return f"{ready} jobs are ready" if ready != 1 else "1 job is ready"
 
 
-def _signal(path: str, signal: str, subject: str) -> Offer:
+def _signal(path: str, signal: str, subject: str, **shown: int) -> Offer:
     return Offer(
         f"Approve {signal}",
         f"{path}/signal",
-        {"signal": signal},
+        {"signal": signal, **shown},
         f"Approve {signal} for {subject}?",
     )

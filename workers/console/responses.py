@@ -14,6 +14,7 @@ from starlette.routing import Route
 
 from coord.aliases import from_data
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
+from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.console.console import console_of
 from coord.workers.errors import (
     DuplicateJob,
@@ -23,6 +24,7 @@ from coord.workers.errors import (
     UnknownPipeline,
     UnknownSchedule,
 )
+from coord.workers.jobs.secret_patterns import hide_url_secrets
 
 BODY_BYTES_MAX = 2_000_000
 IDLE_S = 15.0  # proxies usually end a response after 60 s without data
@@ -39,6 +41,10 @@ Handler = Callable[[Request], Awaitable[object]]
 
 Outcome = Literal["not done", "maybe done", "partly done"]
 _HEADERS = {401: {"www-authenticate": "Bearer"}, 429: {"retry-after": "1"}}
+_URL_PART = re.compile(rb"://|[?&][\w.-]+=")
+_IDENTIFIERS = frozenset({"name", "key", "prefix", "after", "condition", "body"})
+"""Fields that pages send back, and so must get unchanged."""
+_ESCAPE = re.compile(rb"\\(?:ud[89ab]..\\ud[c-f]..|(ud[89a-f]..)|.)", re.IGNORECASE)
 _LOG_IN = "a log-in is needed; programs send a token of `coord token add` as a bearer token"
 
 
@@ -91,10 +97,37 @@ async def read_body(request: Request, kind: type[T]) -> T:
     Raises:
         Misuse: the body is too large, is not JSON, or has a wrong field, which is named.
     """
+    return await decode_body(
+        request, lambda body: from_data(msgspec.json.decode(body or b"{}"), kind)
+    )
+
+
+async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
+    """Return what `decode` makes of the body, which stays in `request.state`; see `read_body`."""
+    request.state.body = body = await read_bytes(request)
     try:
-        return from_data(msgspec.json.decode(await read_bytes(request) or b"{}"), kind)
+        return decode(body)
     except (msgspec.MsgspecError, RecursionError, UnicodeError) as error:
-        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
+        cause = str(error)
+    if half := next((each for each in _ESCAPE.finditer(body) if each[1]), None):
+        cause = (
+            f"{half[0].decode(errors='replace')} at byte {half.start()} is half of a surrogate "
+            "pair, as when a text is cut in the middle of an emoji"
+        )
+    raise Misuse(f"the body is invalid: {cause}", ErrorCode.INVALID_OPTION)
+
+
+def body_text(request: Request) -> str:
+    """Return the body that `decode_body` has read; "" if there is none."""
+    return getattr(request.state, "body", b"").decode(errors="replace")
+
+
+async def catalog_of(request: Request) -> Catalog:
+    """Return the declarations that check the jobs in the body of a request."""
+    jobs = console_of(request).jobs
+    catalog = await read_catalog(jobs.client, jobs.places, request.app.state.application)
+    catalog.add_source(body_text(request))
+    return catalog
 
 
 async def read_bytes(request: Request) -> bytes:
@@ -208,6 +241,30 @@ def _endpoint(handler: Handler) -> Callable[[Request], Awaitable[Any]]:
             found = await handler(request)
         except CoordError as error:
             return failure_response(error, status_of(error))
-        return found if isinstance(found, Response) else json_response(found)
+        return found if isinstance(found, Response) else _page_response(found)
 
     return endpoint
+
+
+def _page_response(value: object) -> Response:
+    """Return a response without the secrets of URLs, which any error, log or reason may quote."""
+    response = json_response(value)
+    body = bytes(response.body)
+    if not _URL_PART.search(body):
+        return response
+    return json_response(_without_url_secrets(msgspec.json.decode(body)))
+
+
+def _without_url_secrets(value: object) -> object:
+    match value:
+        case dict():
+            return {
+                name: each if name in _IDENTIFIERS else _without_url_secrets(each)
+                for name, each in value.items()
+            }
+        case list():
+            return [_without_url_secrets(each) for each in value]
+        case str():
+            return hide_url_secrets(value)
+        case _:
+            return value

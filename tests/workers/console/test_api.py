@@ -16,6 +16,7 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import end_held
 from tests.workers.console.conftest import Browser
+from tests.workers.console.served import bury
 
 pytestmark = pytest.mark.integration
 SCRIPT = "<script>alert(1)</script>"
@@ -292,3 +293,23 @@ def test_a_durable_function_is_shown_and_mended(browser: Browser) -> None:
     journal = browser.get(path)["journal"]
     assert [row["name"].split()[0] for row in journal["rows"]] == ["wake", "answer", "redo"]
     assert journal["signals"] == {"packed": 1}
+
+
+def test_no_page_shows_the_secrets_of_a_url_in_an_error(browser: Browser) -> None:
+    job = browser.call(lambda: browser.jobs.enqueue("mail", Job("send")))
+    cause = "OSError: postgres://ann:sesame!x@db/shop, then /v1/send?api_key=sesame"
+    browser.call(lambda: bury(browser.jobs, cause))
+    for path in ("jobs", f"jobs/{job}?full", f"jobs/{job}/cause", "errors", "overview"):
+        shown = str(browser.get(f"/api/{path}"))
+        assert ("(hidden)" in shown, "sesame" in shown) == (True, False), path
+    assert browser.get(f"/api/v1/jobs/{job}")["error"] == cause
+
+
+@pytest.mark.parametrize("path", ["v1/jobs", "jobs/start", "schedules/s/set"])
+@pytest.mark.parametrize("half", [r"\ud83d", r"\uDE00"])
+def test_half_a_surrogate_pair_is_named(browser: Browser, path: str, half: str) -> None:
+    body = r'{"name": "\ud83d\ude00 \\ud800 HALF"}'.replace("HALF", half)
+    headers = browser.headers | {"content-type": "application/json"}
+    reply = browser.http.post(f"/api/{path}", content=body, headers=headers)
+    assert reply.status_code == 400
+    assert f"{half} at byte 31 is half of a surrogate pair" in reply.json()["error"]

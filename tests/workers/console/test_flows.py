@@ -88,3 +88,12 @@ def test_attempts_of_a_step_are_told_apart_until_they_are_compacted() -> None:
         assert spans() == [(1, 2, 10, 40, "E40"), (3, 3, 60, 70, "")]
         cluster.write(Compact(puts[2].revision))
         assert spans() == [(1, 3, 10, 70, "")]
+
+
+def test_a_journal_is_only_mended_as_it_was_shown(browser: Browser) -> None:
+    path = "/api/jobs/" + waiting(browser, {}, "0/pay#1", Record(Kind.STEP, Status.WAITING, 1))
+    seen = browser.get(path)["journal"]["last_change"]
+    browser.post(f"{path}/answer", step="pay", value="first", last_change=seen)
+    bodies = {"answer": {"step": "pay"}, "redo": {"step": "pay"}, "resolve": {"choice": "new"}}
+    for action, body in bodies.items():
+        assert "meanwhile" in str(browser.post(f"{path}/{action}", 409, **body, last_change=seen))

@@ -60,16 +60,22 @@ async def marks_since(console: Console, unix_ms: int, queue: str = "") -> list[d
 
 async def _undo(console: Console, record: Activity) -> Offer | None:
     path = f"/api/{record.kind}s/{record.names[0]}"
+    subject = f"{record.kind} {record.names[0]}"
     if (record.kind, record.action) == ("gate", "signal"):
         signal = record.detail.partition("; ")[0]
-        return Offer("Withdraw", f"{path}/signal", {"signal": signal, "withdraw": True})
+        body = {"signal": signal, "withdraw": True}
+        return Offer("Withdraw", f"{path}/signal", body, f"Withdraw {signal} from {subject}?")
     if record.kind == "schedule" and record.action in ("set", "pause", "resume", "remove"):
         versions = await console.schedules.history(record.names[0])
         # A program may have edited it since, without a record.
         if len(versions) > 1 and versions[-1].edit.at_unix_ms <= record.unix_ms:
-            return Offer("Undo", f"{path}/undo", {"to": versions[-2].number})
-    opposite = _OPPOSITES.get((record.kind, record.action))
-    return Offer("Undo", f"{path}/{opposite}") if opposite else None
+            before, last = versions[-2:]
+            body = {"to": before.number, "revision": last.revision if last.edit.schedule else 0}
+            question = f"Undo the last edit of {subject} ({record.action} by {record.by})?"
+            return Offer("Undo", f"{path}/undo", body, question)
+    if opposite := _OPPOSITES.get((record.kind, record.action)):
+        return Offer("Undo", f"{path}/{opposite}", question=f"{opposite.title()} {subject}?")
+    return None
 
 
 ROUTES: list[Route] = [get("/api/activity", list_activity)]

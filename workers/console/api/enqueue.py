@@ -11,11 +11,11 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import ErrorCode, Misuse, Refused
-from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.app.catalog import Catalog
 from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
 from coord.workers.console.idempotency import Receipts, enqueue_once
-from coord.workers.console.responses import post, read_body
+from coord.workers.console.responses import catalog_of, post, read_body
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import split_encoded
 from coord.workers.jobs.enqueue import enqueuing
@@ -51,12 +51,12 @@ class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     options: dict[str, Any] = {}
 
 
-async def start(request: Request) -> dict[str, str]:
+async def start(request: Request) -> dict[str, Any]:
     """Enqueue one job."""
     body, key = await read_body(request, StartBody), request.headers.get("idempotency-key", "")
-    (job_id,), _ = await enqueue_jobs(request, [body], key)
+    (job_id,), warnings = await enqueue_jobs(request, [body], key)
     await console_of(request).jobs.activity.record("start", "job", job_id, body.name)
-    return {"id": str(job_id)}
+    return {"id": str(job_id), "warnings": warnings}
 
 
 async def enqueue_jobs(
@@ -66,10 +66,7 @@ async def enqueue_jobs(
     jobs, warnings = console_of(request).jobs, set[str]()
 
     async def build() -> list[NewJob]:
-        catalog, workers = await asyncio.gather(
-            read_catalog(jobs.client, jobs.places, request.app.state.application),
-            _visible_workers(jobs.site),
-        )
+        catalog, workers = await asyncio.gather(catalog_of(request), _visible_workers(jobs.site))
         known = [each.known for each in workers if each.worker.given_queues]
         news = []
         for index, body in enumerate(bodies):
@@ -115,8 +112,7 @@ async def _new_job(
     catalog.require(body.name)
     if codecs := catalog.codecs(body.name):
         args = codecs.decode_args(body.name, args)
-    if signature := catalog.signature(body.name):
-        args = args | signature.from_json(split_encoded(args)[0])
+    args = catalog.from_json(body.name, args)
     (plain, encoded), declared = split_encoded(args), catalog.options(body.name)
     if declared is None:
         _check_names(known, body.name, args)

@@ -37,6 +37,7 @@ from coord.workers.jobs.newest import SearchPage, search_newest
 from coord.workers.jobs.purge import CHUNK_JOBS
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.search import search
+from coord.workers.jobs.secret_patterns import hide_url_secrets
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explanation import explain_job
@@ -71,12 +72,14 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         match: a search, of which one request changes the next 256 jobs.
         after: where to continue; from the previous response.
         reason: why they are cancelled.
+        only_dead: refuse to delete a job that is no longer dead.
     """
 
     ids: tuple[str, ...] = ()
     match: Match | None = None
     after: str = ""
     reason: str = ""
+    only_dead: bool = False
 
 
 async def list_jobs(request: Request) -> dict[str, Any]:
@@ -155,7 +158,7 @@ async def follow_output(request: Request) -> Response:
         try:
             async with aclosing(follow_log(console.jobs, job_id)) as pieces:
                 async for piece in pieces:
-                    text = piece.data.decode(errors="backslashreplace")
+                    text = hide_url_secrets(piece.data.decode(errors="backslashreplace"))
                     log = {"attempt": piece.attempt, "start": piece.start, "text": text}
                     yield server_event("log", log)
         except CoordError as error:  # such as a missing permission to ask the worker for the log
@@ -180,7 +183,8 @@ def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
         if body.match is not None:
             page = await _search(console, body.match, APPLIES[action], ACT_JOBS, body.after)
             ids, after = [found.id for found in page.jobs], page.after
-        return await change_jobs(console, action, ids, body.reason) | {"after": after}
+        changed = await change_jobs(console, action, ids, body.reason, only_dead=body.only_dead)
+        return changed | {"after": after}
 
     return change
 

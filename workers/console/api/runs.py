@@ -7,6 +7,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
+from coord.errors import Refused
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.days import date_of, days_from
 from coord.workers.console.responses import get, int_parameter, post, read_body
@@ -30,6 +31,13 @@ class BackfillBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     max_running: int | None = None
     params: dict[str, object] = {}
     dry_run: bool = False
+    revision: int | None = None
+
+
+class ShownBackfill(msgspec.Struct, frozen=True):
+    """The `after_unix_ms` and `until_unix_ms` of the backfill that the person saw; None for any."""
+
+    period: tuple[int, int] | None = None
 
 
 async def list_runs(request: Request) -> dict[str, Any]:
@@ -65,6 +73,7 @@ async def start_backfill(request: Request) -> dict[str, Any]:
             max_running=body.max_running,
             params=body.params,
             by=console.user,
+            revision=body.revision,
         )
     text = ", ".join(due_lines(dues))
     return {"name": name, "dues": [due.isoformat() for due in dues], "text": text}
@@ -79,15 +88,24 @@ async def pause_backfill(request: Request) -> dict[str, Any]:
 
 async def resume_backfill(request: Request) -> dict[str, Any]:
     """Continue a paused backfill."""
-    name = request.path_params["name"]
+    name = await _name_if_as_shown(request)
     await console_of(request).schedules.resume_backfill(name)
     return {"name": name}
 
 
 async def cancel_backfill(request: Request) -> dict[str, Any]:
     """Cancel a backfill; return the number of its runs that had not ended."""
-    name = request.path_params["name"]
+    name = await _name_if_as_shown(request)
     return {"name": name, "cancelled": await console_of(request).schedules.cancel_backfill(name)}
+
+
+async def _name_if_as_shown(request: Request) -> str:
+    name: str = request.path_params["name"]
+    period = (await read_body(request, ShownBackfill)).period
+    found = await console_of(request).schedules.get_backfill(name) if period else None
+    if found and period != (found.after_unix_ms, found.until_unix_ms):
+        raise Refused(f"schedule {name!r} has begun another backfill meanwhile")
+    return name
 
 
 ROUTES: list[Route] = [

@@ -1,6 +1,7 @@
 """`/api/schedules`: list, show, set, pause, resume, run, undo and remove schedules; try a rule."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -12,16 +13,17 @@ from starlette.routing import Route
 from coord.aliases import from_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app import json_form
-from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.app.catalog import Catalog
 from coord.workers.app.shapes import shape_of
 from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.days import due_days, month_of
-from coord.workers.console.responses import get, post, read_body
-from coord.workers.errors import ScheduleChanged, UnknownSchedule
+from coord.workers.console.responses import catalog_of, get, post, read_body
+from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.edits import version_before
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
@@ -107,6 +109,7 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         to: the version to restore with `undo`; None for the previous one.
         overlap: `run` starts a job even if the previous one is still running.
         due, params: for `run`; see `ScheduleStore.run`.
+        revision: the one that the person saw, as for `set`. A pause applies to any.
     """
 
     why: str = ""
@@ -114,6 +117,7 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     overlap: bool = False
     due: str | None = None
     params: dict[str, object] = {}
+    revision: int | None = None
 
 
 async def list_schedules(request: Request) -> list[dict[str, Any]]:
@@ -134,19 +138,23 @@ async def show_schedule(request: Request) -> dict[str, Any]:
     listed, history = await store.get(name), await store.history(name)
     if listed is None and not history:
         raise UnknownSchedule(name)
-    edits, before = [], None
+    edits, before, current = [], None, listed.schedule if listed else None
     for version in history:
         edit = version_json(version)
         edit["changes"] = list(changes(before, version.edit.schedule, redact=True))
+        edit["restore_changes"] = list(changes(current, version.edit.schedule, redact=True))
+        edit["removed"] = version.edit.schedule is None
         del edit["schedule"]  # its arguments may contain secrets; `changes` hides them
         edits.append(edit)
         before = version.edit.schedule
-    declared = declared_json((await store.drift(name)).get(name))
+    common = declared_json((await store.drift(name)).get(name))
+    with suppress(NothingToUndo):
+        common["undo_to"] = version_before(history)
     if listed is None:
-        return {"name": name, "removed": True, "history": edits, **declared}
+        return {"name": name, "removed": True, "history": edits, **common}
     return {
         **_json(listed, await store.firings(name), await store.standing(name)),
-        **declared,
+        **common,
         "removed": False,
         "history": edits,
         "next": _next(console_of(request), listed.schedule),
@@ -168,7 +176,7 @@ async def try_rule(request: Request) -> dict[str, Any]:
 async def set_schedule(request: Request) -> dict[str, Any]:
     """Create or change a schedule; return its revision."""
     console, name = console_of(request), request.path_params["name"]
-    (body, given), catalog = await _read_edit(request), await _catalog(request)
+    (body, given), catalog = await _read_edit(request), await catalog_of(request)
     revision = await console.schedules.update(
         name,
         lambda old: _changed(name, old, given, catalog),
@@ -186,7 +194,7 @@ async def preview_edit(request: Request) -> dict[str, Any]:
     old, revision = (listed.schedule, listed.revision) if listed else (None, 0)
     if body.revision not in (None, revision):
         raise ScheduleChanged(name, revision)
-    catalog = await _catalog(request) if given else Catalog()
+    catalog = await catalog_of(request) if given else Catalog()
     check_schedule(new := _changed(name, old, given, catalog))
     new, now_unix_ms = as_meant(new), console.schedules.timer.now_unix_ms()
     month = month_of(request.query_params.get("month", ""), new.rule.zone, now_unix_ms)
@@ -203,7 +211,7 @@ async def preview_edit(request: Request) -> dict[str, Any]:
 
 async def show_signature(request: Request) -> dict[str, Any]:
     """Return the names of all known functions, and the parameters of the one named `job`."""
-    catalog, app = await _catalog(request), request.app.state.application
+    catalog, app = await catalog_of(request), request.app.state.application
     names = {name for release in catalog.published for name in release.functions}
     signature = catalog.signature(request.query_params.get("job", ""))
     return {
@@ -225,7 +233,7 @@ async def run(request: Request) -> dict[str, Any]:
     body = await read_body(request, ActionBody)
     name = request.path_params["name"]
     job_id = await schedules_with_app(request).run(
-        name, overlap=body.overlap, due=body.due, params=body.params
+        name, overlap=body.overlap, due=body.due, params=body.params, revision=body.revision
     )
     return {"name": name, "job": str(job_id)}
 
@@ -234,7 +242,9 @@ async def undo(request: Request) -> dict[str, Any]:
     """Restore the previous version of a schedule, or the one with the given number."""
     console, name = console_of(request), request.path_params["name"]
     body = await read_body(request, ActionBody)
-    revision = await console.schedules.undo(name, to=body.to, by=console.user, why=body.why)
+    revision = await console.schedules.undo(
+        name, to=body.to, by=console.user, why=body.why, revision=body.revision
+    )
     return {"name": name, "revision": revision}
 
 
@@ -245,7 +255,8 @@ def _edit(method: str) -> Callable[[Request], Awaitable[dict[str, Any]]]:
         console, name = console_of(request), request.path_params["name"]
         body = await read_body(request, ActionBody)
         act = getattr(console.schedules, method)
-        return {"name": name, "revision": await act(name, by=console.user, why=body.why)}
+        seen = {} if method == "pause" else {"revision": body.revision}
+        return {"name": name, "revision": await act(name, by=console.user, why=body.why, **seen)}
 
     return edit
 
@@ -261,11 +272,6 @@ async def _read_edit(request: Request) -> tuple[SetBody, dict[str, Any]]:
     except msgspec.ValidationError as error:
         raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
     return body, given
-
-
-async def _catalog(request: Request) -> Catalog:
-    jobs = console_of(request).jobs
-    return await read_catalog(jobs.client, jobs.places, request.app.state.application)
 
 
 def _differences(
@@ -309,6 +315,8 @@ def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Ca
         settings["args"] |= marks_of(
             each for each in encoded.values() if each in settings["args"].values()
         )
+        function = settings.get("job", before.get("job", ""))
+        settings["args"] = catalog.from_json(function, settings["args"])
     if old is not None:  # `args` has always stood for all arguments
         all_args = {each: settings[each] for each in settings.keys() & {"args"}}
         settings = with_entries(old, settings, [*map(str, unset)]) | all_args

@@ -1,19 +1,19 @@
 """Operations that enqueue, signal and cancel jobs."""
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Annotated, Any
 
 import msgspec
 from starlette.requests import Request
 
 from coord.workers.console.api.enqueue import StartBody, enqueue_jobs
-from coord.workers.console.api.flows import SignalBody, send_signal
+from coord.workers.console.api.flows import SignalBody, StoredSignal, send_signal
 from coord.workers.console.console import console_of
 from coord.workers.console.idempotency import IdempotencyKey, Receipts, write_once
 from coord.workers.console.v1.job_results import Id, JobState
-from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation
+from coord.workers.console.v1.operation import Body, JsonObject, Operation
 from coord.workers.console.v1.options import Options
+from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 
 BATCH_JOBS_MAX = 1_000
@@ -99,17 +99,22 @@ async def _enqueue(request: Request, jobs: Sequence[NewJob], key: str) -> Enqueu
 
 async def signal_job(
     request: Request, id: Id, body: JobSignal, idempotency_key: IdempotencyKey = ""
-) -> Done:
+) -> StoredSignal:
     """Send a signal to a durable function, which need not wait for it yet."""
     jobs, queue = console_of(request).jobs, JobId.parse(id).queue
-    send = partial(send_signal, request, SignalBody(body.name, body.value, None, body.plaintext))
+    signal, sent = SignalBody(body.name, body.value, None, body.plaintext), StoredSignal(None, [])
+
+    async def send(client: JobClient) -> None:
+        nonlocal sent
+        sent = await send_signal(request, signal, client)
+
     if idempotency_key:
         place = jobs.places.receipts + f"{queue}:/".encode()
         receipts = Receipts.of(request, idempotency_key, body, place)
         await write_once(receipts, jobs.places.signals, send)
     else:
         await send(jobs.client)
-    return Done()
+    return sent
 
 
 async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:

@@ -3,7 +3,7 @@
 import inspect
 import re
 from collections.abc import Awaitable, Callable
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Annotated, Any, Literal, get_type_hints
 
 import msgspec
@@ -12,7 +12,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from coord.errors import CoordError, ErrorCode, Misuse
-from coord.workers.console.responses import failure_response, json_response, read_bytes, status_of
+from coord.workers.console.responses import (
+    decode_body,
+    failure_response,
+    json_response,
+    status_of,
+)
 
 HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
 WAIT_S_MAX = 50  # proxies usually give up after 60 s
@@ -102,10 +107,7 @@ class Operation:
             if (value := read_parameter(request, each)) is not None
         }
         if kind := self.types.get("body"):
-            try:
-                arguments["body"] = msgspec.json.decode(await read_bytes(request), type=kind)
-            except (msgspec.MsgspecError, RecursionError, UnicodeError) as error:
-                raise Misuse(f"the body is invalid: {error}") from None
+            arguments["body"] = await decode_body(request, partial(msgspec.json.decode, type=kind))
         return arguments
 
 

@@ -9,11 +9,11 @@ import msgspec
 from starlette.requests import Request
 
 from coord.errors import Misuse, Refused
-from coord.workers.app.catalog import read_catalog
 from coord.workers.app.pipeline_data import pipeline_from
 from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
 from coord.workers.console.idempotency import IdempotencyKey, Receipts, created_id, write_once
+from coord.workers.console.responses import catalog_of
 from coord.workers.console.v1.job_results import decoding_codecs, explaining_codecs, json_value
 from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation, Wait
 from coord.workers.interfaces import JobClient
@@ -95,8 +95,7 @@ async def start_pipeline(
 ) -> StartedPipeline:
     """Start a pipeline. Its jobs are checked, and get their declared options."""
     console = console_of(request)
-    jobs, app = console.jobs, request.app.state.application
-    catalog = await read_catalog(jobs.client, jobs.places, app)
+    catalog = await catalog_of(request)
     zone = find_zone(body.zone).key
     due = None if body.due is None else local_time(parse_time(body.due, zone), zone)
 

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from contextlib import contextmanager
+from decimal import Decimal
 
 import coord
 from coord.client.credentials import Access
@@ -38,6 +39,11 @@ def echo(value=None):
 @app.job(name="merge")
 def merge(by_id: dict[int, bytes], by_name: dict[str, bytes]):
     return {key: len(each) for key, each in (*by_id.items(), *by_name.items())}
+
+
+@app.job(name="pay")
+def pay(amount: Decimal = Decimal(0), parts: dict[int, Decimal] | None = None, rate: float = 1):
+    return amount
 
 
 @app.job(name="announce")

@@ -194,6 +194,70 @@ def test_a_call_that_gave_way_is_not_enqueued_by_its_repetition(api, queue):
     assert api("/jobs", body, key=queue)["id"] == holder
 
 
+def test_a_dropped_call_stays_dropped_after_a_crash_later_in_its_batch(api, queue, monkeypatch):
+    dropped = echo(queue=queue, unique={"key": queue, "policy": "keep"})
+    holder, body = api("/jobs", dropped)["id"], {"jobs": [dropped, echo(queue=queue)]}
+    txn = QuotaGuard.txn
+
+    async def unanswered(*args):
+        if (reply := await txn(*args)).succeeded:
+            raise MaybeDone("the answer was lost")
+        return reply
+
+    monkeypatch.setattr(QuotaGuard, "txn", unanswered)
+    with browse(reaching(api.endpoints, SPACE), SPACE, app) as browser:
+        reply = browser.http.post("/api/v1/batches", json=body, headers=api.headers(key=queue))
+    assert reply.status_code == 504
+    api(f"/jobs/{holder}/cancel", {})
+    assert api("/batches", body, key=queue)["ids"][0] == holder
+
+
+def test_a_whole_batch_can_be_dropped(api, queue):
+    keys = ({"key": f"{queue}{number}", "policy": "keep"} for number in range(1000))
+    body = {"jobs": [echo(queue=queue, unique=each) for each in keys]}
+    assert api("/batches", body)["ids"] == api("/batches", body, key=queue)["ids"]
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/jobs", '{"name": "pay", "args": %s}'),
+        ("/../jobs/start", '{"name": "pay", "args": %s}'),
+        ("/../schedules/pay/set", '{"job": "pay", "cron": "@yearly", "args": %s}'),
+        (
+            "/pipelines",
+            '{"pipeline": {"name": "p", "stages": [{"name": "s", "jobs": '
+            '[{"name": "pay", "args": %s}]}]}}',
+        ),
+    ],
+)
+def test_no_number_is_rounded_in_silence(api, path, body):
+    def send(args):
+        headers = api.headers() | {"content-type": "application/json"}
+        reply = api.http.post(api.urls[0] + path, content=body % args, headers=headers).json()
+        if path == "/pipelines" and "id" in reply:
+            assert api(f"{path}/{reply['id']}?wait=50")["state"] == "done"
+        return reply
+
+    assert "12345678901234567.89 would be" in send('{"amount": 12345678901234567.89}')["error"]
+    assert "in quotes" in send('{"parts": {"1": 1.000000000000000001}}')["error"]
+    assert "rounded to 0.1;" in send('{"rate": 0.10000000000000001}')["warnings"][0]
+    exact = send('{"amount": "1.000000000000000001", "parts": {"1": 19.99, "2": 1.0}}')
+    assert "rounded" not in str(exact["warnings"])
+
+
+def test_the_answer_to_a_signal_tells_whether_it_was_awaited(api):
+    job, dead = ("/jobs/" + api("/jobs", {"name": name})["id"] for name in ("talk", "fail"))
+    wait_for(lambda: api(job)["state"] == "later", 50, lambda: "it does not wait")
+    misspelt = api(f"{job}/signals", {"name": "wrod"})
+    assert misspelt["awaited"] is False
+    assert "waits for 'word'" in misspelt["warnings"][0]
+    assert api(f"{job}/signals", {"name": "wrod"}, user="signaller")["awaited"] is None
+    assert api(f"{job}/signals", {"name": "word", "value": ""}) == {"awaited": True, "warnings": []}
+    api(f"{dead}?wait=50")
+    assert "is dead" in api(f"{dead}/signals", {"name": "word"})["warnings"][0]
+
+
 def test_another_console_completes_a_batch_that_was_cut_off(api, queue, monkeypatch):
     body = {"jobs": [echo(number, queue=queue, tags=[str(number)]) for number in range(1000)]}
     txn = QuotaGuard.txn
