@@ -44,13 +44,36 @@ def addresses(served: Served) -> Iterator[tuple[str, str]]:
     with running_worker(served.endpoints, "shop/", shop_runs.APP, shop_runs.QUEUE):
         for name, path in shop_runs.fill_runs(served).items():
             yield name, f"{served.address}/{path}"
+            if name == "durable":
+                yield "step", f"{served.address}/{path}#step"
+        yield "question", f"{served.address}/schedules/push-offer#question"
+        yield "log-in", f"{served.address}/gates#log-in"
+
+
+def _reach(page: Page, state: str) -> None:
+    """Bring an open page into a state that has no URL."""
+    if state == "step":
+        page.click(".lane", "charge_card")
+        page.wait_for(".details pre", "charging")
+    elif state == "question":
+        page.choose("[name=time]", "17:00")
+        page.type("[name='args.discount_percent']", "25")
+        page.click("form button", "Save")
+        page.wait_for("dialog")
+    elif state == "log-in":  # the shop has no users, so its refusal is made up
+        page.run("window.fetch = async () => new Response('{}', {status: 401})")
+        page.run("dispatchEvent(new Event('popstate'))")
+        page.wait_for(".log-in")
 
 
 def visit(page: Page, address: str, looks: list[str]) -> Iterator[str]:
     """Open a page, and yield each look while the page has it."""
+    address, _, state = address.partition("#")
     page.open(address)
     page.wait_for("#main h1")
     page.wait_for("#live", "live")
+    _reach(page, state)
+    page.run("scrollTo(0, 0)")
     for look in looks:
         size, scheme = look.split("-")
         page.emulate(*SIZES[size])

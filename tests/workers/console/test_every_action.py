@@ -63,7 +63,7 @@ def test_the_overview_retries_and_resumes(served: Served, page: Page) -> None:
     page.wait_for("#message", "Retry 2 dead: done")
     assert counts(served, "mail") == {State.READY: 2}
     served.do(lambda jobs: jobs.pause("mail", "a test"))
-    page.click(".need button", "Resume")
+    page.confirm(".need button", "Resume")
     page.wait_for("#message", "Resume: done")
     assert served.do(lambda jobs: jobs.view("mail")).shut == {}
 
@@ -109,7 +109,7 @@ def test_a_job_is_cancelled_and_deleted_on_its_page(served: Served, page: Page) 
     job_id = served.do(lambda jobs: jobs.enqueue("mail", Job("send")))
     served.do(lambda jobs: jobs.pause("mail", "a test"))
     page.open(f"{served.address}/jobs/{job_id}")
-    page.click("button", "Resume the queue")
+    page.confirm("button", "Resume the queue")
     page.wait_for("#message", "Resume the queue: done")
     page.click("button", "Cancel")
     page.click("dialog button", "Cancel")
@@ -135,20 +135,20 @@ def test_a_schedule_is_created_run_paused_removed_and_restored(served: Served, p
     page.confirm("form button", "Create")
     page.wait_for("#main", "Every 2 h")
     page.click("button", "Pause")
-    page.click("button", "Resume")
+    page.confirm("button", "Resume")
     page.click("button", "Run now")
     page.click("dialog button", "Run now")
     page.wait_for("h1", "report")  # the job it enqueued
     assert counts(served, "default") == {State.READY: 1}
     page.open(f"{served.address}/schedules")
     page.click("td button", "Pause")
-    page.click("td button", "Resume")
+    page.confirm("td button", "Resume")
     page.click("td a", "r")
-    page.click("button", "Restore version 2")
+    page.confirm("button", "Restore version 2")
     page.wait_for(".history", "6. undo")
     page.click("button", "Remove")
     page.click("dialog button", "Remove")
-    page.click("button", "Restore")
+    page.confirm("button", "Restore")
     page.wait_for("button", "Run now")
     edits = ["set", "pause", "resume", "pause", "resume", "undo", "remove", "undo"]
     assert served.do(history) == edits
@@ -161,12 +161,12 @@ def test_queues_are_paused_and_limits_set(served: Served, page: Page) -> None:
     fill(served, ready=1)
     page.open(f"{served.address}/queues")
     page.click("td button", "Pause")
-    page.click("td button", "Resume")
+    page.confirm("td button", "Resume")
     page.wait_for("td button", "Pause")
     page.click("summary", "Set a limit")
     page.type("[name=limit]", "scarce")
     page.type("[name=concurrency]", "3")
-    page.click("form button", "Save")
+    page.confirm("form button", "Save")
     page.wait_for("td", "3 at once")
     assert served.do(limits) == ["3 at once"]
     page.click("td button", "Remove")
@@ -199,7 +199,7 @@ def test_a_gate_is_created_edited_approved_opened_and_shut(served: Served, page:
     page.wait_for(".gate-form", "the gate stays as it is")
     page.choose("[aria-label='Number of jobs']", "3")
     page.wait_for(".gate-form", "The approval of tested stays")
-    page.click("form button", "Save")
+    page.confirm("form button", "Save")
     page.wait_for(".conditions", "0 of 3")
     explained = served.do(found).verdict
     assert [(part.target, part.holds) for part in explained.parts] == [(3, False), (1, True)]

@@ -123,7 +123,7 @@ def test_a_schedule_is_changed_and_the_change_is_undone(served: Served, page: Pa
     page.confirm("form button", "Save")
     page.wait_for(".changes", "45 6 * * *")
     assert served.do(rule) == "cron 45 6 * * * Europe/Berlin"
-    page.click("button", "Undo the last edit")
+    page.confirm("button", "Undo the last edit")
     page.wait_for(".history", "3. undo")
     assert served.do(rule) == "cron 0 3 * * * Europe/Berlin"
 
@@ -159,7 +159,7 @@ def test_two_browsers_see_what_either_does(served: Served, page: Page, tmp_path:
             each.open(f"{served.address}/queues")
             each.wait_for("#live", "live")
         page.click("td button", "Pause")
-        other.click("td button", "Resume")
+        other.confirm("td button", "Resume")
         page.click("td button", "Pause")
         other.wait_for("td button", "Resume")
 

@@ -1,7 +1,8 @@
-"""An action changes the jobs that its question counted, and no others."""
+"""An action changes what its question showed, and nothing else."""
 
 from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.workers import Job, State
+from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal, State
+from coord.workers.gates import Gate, GateStore
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.transitions import retry
 from tests.workers.console.served import IN_BROWSER, bury
@@ -61,3 +62,77 @@ def test_waiting_retries_run_now_alone_or_by_their_kind(page, served):
     page.open(f"{served.address}/jobs/{ids[2]}")
     page.confirm("button", "Run now")
     page.wait_for("h1", "ready")
+
+
+def schedules(served, work):
+    return served.do(lambda jobs: work(ScheduleStore(jobs.client, jobs.places)))
+
+
+def test_an_edit_behind_the_question_is_not_undone_removed_or_run(page, served):
+    def edit(to):
+        schedule = Schedule("push", Job("send", {"to": to}), Cron("@yearly"), "mail", paused=True)
+        schedules(served, lambda store: store.set(schedule))
+
+    edit("staff")
+    edit("all")
+    page.open(f"{served.address}/schedules/push")
+    questions = {
+        "Undo the last edit": "'all' -> 'staff'", "Restore version 1": "-> 'staff'",
+        "Run now": "Run send", "Resume": "Resume schedule push?", "Remove": "Remove schedule push?",
+    }  # fmt: skip
+    for number, (label, question) in enumerate(questions.items(), 3):
+        page.click("button", label)
+        page.wait_for("dialog", question)
+        edit(label)
+        page.wait_for(".history", f"{number}. set")
+        page.click("dialog button", label)
+        page.wait_for("#message", "was edited meanwhile")
+        page.click("#message button")
+    history = schedules(served, lambda store: store.history("push"))
+    assert ({each.edit.what for each in history}, listed(served, State.READY)) == ({"set"}, [])
+
+
+def test_a_dead_job_that_is_retried_behind_the_question_is_not_deleted(page, served):
+    (job,) = enqueue(served, 1)
+    served.do(lambda jobs: bury(jobs, "down"))
+    page.open(f"{served.address}/jobs/{job}")
+    page.click("button", "Delete")
+    served.do(lambda jobs: jobs.replay(job))
+    page.click("dialog button", "Delete")
+    page.wait_for("#message", "Not done")
+    assert listed(served, State.READY) == [job]
+
+
+def test_an_approval_does_not_pass_to_the_next_batch(page, served):
+    def gates(method, argument):
+        return served.do(
+            lambda jobs: getattr(GateStore(jobs.client, jobs.places), method)(argument)
+        )
+
+    gates("set", Gate("truck", Signal("go"), "mail"))
+    for path, label in (("", "Approve go"), ("gates", "Approve go"), ("gates", "Open by hand")):
+        page.open(f"{served.address}/{path}")
+        page.click("button", label)
+        gates("open", "truck")
+        gates("shut", "truck")
+        page.click("dialog button", label)
+        page.wait_for("#message", "meanwhile")
+    assert list(gates("explain", "truck").signals) == ["go"]
+
+
+def test_a_new_gate_replaces_none_and_an_edit_keeps_a_hidden_note(browser):
+    gate = {"condition": {"type": "signal", "name": "go"}, "note": "ftp://ann:s3same@host"}
+    shown = gate | {"note": browser.post("/api/gates/g/set", **gate, is_new=True)["note"]}
+    assert "already" in browser.post("/api/gates/g/set", 409, **gate, is_new=True)["error"]
+    browser.post("/api/gates/g/set", **shown, queue="mail", before=shown | {"name": "g"})
+    stored = browser.call(lambda: browser.sessions.anonymous.gates.explain("g")).gate
+    assert (shown["note"], stored.note) == ("ftp://ann:(hidden)@host", gate["note"])
+
+
+def test_only_the_backfill_that_was_shown_is_started_or_cancelled(browser):
+    path = "/api/schedules/s"
+    revision = browser.post(f"{path}/set", job="send", cron="@yearly")["revision"]
+    browser.post(f"{path}/backfill", 409, first="2024-01-01", revision=revision - 1)
+    browser.post(f"{path}/backfill", first="2024-01-01", revision=revision)
+    assert "another" in browser.post(f"{path}/backfill/cancel", 409, period=[1, 2])["error"]
+    assert browser.get(f"{path}/runs")["backfill"]

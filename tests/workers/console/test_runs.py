@@ -159,8 +159,8 @@ def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: P
     page.click("button", "Backfill these days")
     page.wait_for("dialog", "2021-07-01 00:30 CEST\n2022-07-01")
     page.click("dialog button", "Start the backfill")
-    for action in ("Pause", "Resume", "Cancel"):
-        page.click("button", f"{action} the backfill")
-    page.click("dialog button", "Cancel the backfill")
+    page.click("button", "Pause the backfill")
+    page.confirm("button", "Resume the backfill")
+    page.confirm("button", "Cancel the backfill")
     page.wait_for("h3", "Backfill past days")
     assert page.complaints() == []

@@ -69,6 +69,21 @@ def test_a_push_is_moved_to_tuesdays_at_five(shop, page):
     assert page.complaints() == []
 
 
+def test_typing_requests_only_the_due_times_and_rounds_no_number(served, page):
+    schedules(served, "set", Schedule("s", Job("pay", {"parts": [1]}), Cron("30 9 * * *", ZONE)))
+    page.open(f"{served.address}/schedules/s")
+    page.wait_for("#live", "live")
+    page.wait_for("aside", "At 09:30")
+    for hour in range(10, 14):
+        page.choose("[name=time]", f"{hour}:00")
+        page.wait_for("aside", f"At {hour}:00")
+    paths = page.run("return performance.getEntriesByType('resource').map((each) => each.name)")
+    assert sum(each.endswith("/runs") for each in paths) <= 2  # on opening, and on connecting
+    page.type("[name='args.parts']", "[12.50, 1e-7, 12345678901234567.89]")
+    page.click("form button", "Save")
+    page.wait_for("#message", "12345678901234567.89 would be rounded")
+
+
 def test_typed_fields_change_nothing_that_they_cannot_express(shop, page):
     args = OFFER | {"title": "two\r\nlines", "valid_until": None, "with_sound": True}
     rule = Cron("*/20 9 L 2 *", ZONE)
@@ -190,6 +205,9 @@ def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
         page.wait_for(".details pre", text)
     assert page.run(BARS) == ["failed", "retried", "done"]
     page.wait_for(".details h4", "Error of attempt 1")
+    page.click(".lane", "reserve_stock")
+    page.wait_for(".details pre", "Leipzig")
+    assert not page.shows(".details pre", "charging")
     page.click(".lane", "Start print_label")
     page.click(".details li a")
     page.wait_for("h1", "print_label")
@@ -205,6 +223,12 @@ def test_a_gate_shows_its_batch_filling(shop, page):
         shop.do(lambda jobs: jobs.enqueue("parcels", Job("ship")))
         page.wait_for(".batch", f"{count} of 5")
         assert page.run("return document.querySelectorAll('.batch .filled').length") == count
+
+
+def test_a_condition_has_readable_durations_and_says_that_it_is_unmet(shop, page):
+    verdict = {"condition": "a job has waited 5400 s", "holds": False, "parts": []}
+    script = "return module.conditions(arguments[0]).textContent"
+    assert "waited 1 h 30 min · not yet" in with_module(page, shop, "gates.js", script, verdict)
 
 
 def test_no_edge_of_the_graph_crosses_a_box(shop, page):

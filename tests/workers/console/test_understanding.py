@@ -175,6 +175,8 @@ def test_errors_are_retried_and_a_pause_is_undone_with_the_keyboard_alone(served
     page.wait_for("#main p", "paused since")
     page.tab_to("td button", "Undo")
     page.press("Enter")
+    page.tab_to("dialog button", "Undo")
+    page.press("Enter")
     page.wait_for("button", "Pause")
     assert served.do(lambda jobs: jobs.counts("mail"))[State.READY] == 2
 
@@ -214,7 +216,7 @@ def test_an_undone_edit_takes_its_due_times_along_and_an_unsaved_one_asks(served
     page.click("nav a", "Queues")
     page.click("dialog button", "No, leave it")
     page.confirm("form button", "Save")
-    page.click("button", "Undo the last edit")
+    page.confirm("button", "Undo the last edit")
     page.wait_for(".history", "3. undo")
     assert page.shows(".due li", "04:30")
 
@@ -257,10 +259,10 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
         page.open(f"{served.address}/functions/send")
         page.wait_for(".chart", "Running times")
         page.click("summary", "Start a job")
-        page.click("button", "Enqueue")
+        page.confirm("button", "Enqueue")
         page.wait_for("#message", "missing a required argument: 'to'")
         page.type("[name=args]", '{"to": "bob"}')
-        page.click("button", "Enqueue")
+        page.confirm("button", "Enqueue")
         page.wait_for("pre", "sent to bob")
         job_id = served.do(lambda jobs: jobs.enqueue("reports", Job("report", {"month": "May"})))
         page.open(f"{served.address}/jobs/{job_id}")

@@ -65,7 +65,12 @@ export function activityTable(records, refresh) {
       ["by", (each) => [each.by, each.user && each.user !== each.by ? h("small", null, `as user ${each.user}`) : null]],
       ["from", (each) => each.source],
       ["when", (each) => absoluteTime(each.unix_ms)],
-      ["", ({ undo }) => undo && actionButton(undo.label, undo.path, undo.body, { onDone: refresh }), "acts"],
+      [
+        "",
+        ({ undo }) =>
+          undo && actionButton(undo.label, undo.path, undo.body, { question: undo.question, onDone: refresh }),
+        "acts",
+      ],
     ],
     records,
     (each) => each.id,

@@ -1,7 +1,7 @@
 // A field for each argument of a function, by its type. A value that its field could not hold is edited as JSON.
 
 import { h } from "./dom.js";
-import { isEncoded, parseJson, toJson } from "./json.js";
+import { isEncoded, parseTyped, toJson } from "./json.js";
 import { isObject, parseObject } from "./schedule_draft.js";
 
 const isText = (pattern) => (value) => typeof value === "string" && pattern.test(value);
@@ -11,7 +11,7 @@ const withSeconds = (text) => text.replace(/(^|T)\d\d:\d\d$/, "$&:00");
 
 /** Read a number that matches a pattern; integers stay exact. */
 const numberLike = (pattern) => (text) => {
-  const found = pattern.test(text.trim()) && parseJson(text.trim().replace(/^(-?)0+(?=\d)/, "$1"));
+  const found = pattern.test(text.trim()) && parseTyped(text.trim().replace(/^(-?)0+(?=\d)/, "$1"));
   if (typeof found !== "bigint" && !Number.isFinite(found)) throw new SyntaxError("no such number");
   return found;
 };
@@ -19,11 +19,11 @@ const numberLike = (pattern) => (text) => {
 // A kind of field says which values it can hold, and has `read` and `show` unless its text is the value.
 const LINE = { hint: "text", holds: isLine, empty: "" };
 const TEXT = { hint: "text", holds: isText(/^[^\r]*$/), empty: "", isArea: true };
-const JSON_VALUE = { hint: "JSON", holds: () => true, read: parseJson, show: toJson, isArea: true };
+const JSON_VALUE = { hint: "JSON", holds: () => true, read: parseTyped, show: toJson, isArea: true };
 const choice = (values) => ({
   hint: "",
   holds: (value) => values.includes(value),
-  read: parseJson,
+  read: parseTyped,
   show: toJson,
   values,
 });
@@ -113,8 +113,9 @@ export function argumentFields(draft, group, parameters, onChange) {
       try {
         object[name] = text ? (kind.read ?? String)(text) : withheld || kind.empty;
         typed.set(path, { kind, text, withheld });
-      } catch {
-        typed.set(path, { kind, text, withheld, fault: `${labelOf(path)} must be ${kind.hint}.` });
+      } catch (error) {
+        const fault = error instanceof RangeError ? error.message : `${labelOf(path)} must be ${kind.hint}.`;
+        typed.set(path, { kind, text, withheld, fault });
       }
       store();
     };

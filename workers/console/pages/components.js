@@ -129,6 +129,7 @@ export const jsonText = (value) => h("pre", { tabindex: 0 }, displayJson(value, 
  * @param {object | (() => object)} [body]
  * @param {object} [options]
  * @param {string} [options.question] to ask first
+ * @param {Node} [options.details] to show below the question
  * @param {string} [options.done] to show on success
  * @param {string} [options.style]
  * @param {(response: any) => unknown} [options.onDone]
@@ -138,7 +139,7 @@ export function actionButton(
   label,
   path,
   body = {},
-  { question, done, style = "", onDone, queue, rights = path } = {},
+  { question, details, done, style = "", onDone, queue, rights = path } = {},
 ) {
   if (!isAllowed(rights, queue)) return null;
   return h(
@@ -148,10 +149,10 @@ export function actionButton(
       class: style,
       onclick: async (event) => {
         const pressed = event.currentTarget;
-        if (question && !(await askToConfirm(question, label))) return;
-        pressed.busy = pressed.disabled = true;
         try {
-          const content = typeof body === "function" ? body() : body;
+          const content = typeof body === "function" ? body() : body; // the page goes on changing behind the question
+          if (question && !(await askToConfirm(question, label, details))) return;
+          pressed.busy = pressed.disabled = true;
           let response = await post(path, content);
           const refused = [...(response.refused ?? [])];
           let count = response.done ?? 0;
@@ -167,6 +168,7 @@ export function actionButton(
               `${count ? `${plural(count, "job")} done, ${refused.length} not` : "Not done"}: ${refused[0].error}`,
               "bad",
             );
+          else if (response.warnings?.length) notify(`${label}: done, but ${response.warnings[0]}`, "bad");
           else notify(done ?? `${label}: done`);
           pressed.busy = pressed.disabled = false; // the next update may change this button into another one
           await onDone?.(response);

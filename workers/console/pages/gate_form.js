@@ -2,7 +2,7 @@
 
 import { post } from "./api.js";
 import { h } from "./dom.js";
-import { errorText, notify } from "./components.js";
+import { askToConfirm, errorText, notify } from "./components.js";
 import { browserZone, dateTimeField } from "./format.js";
 
 /** @type {Record<string, [label: string, blank: () => object]>} */
@@ -75,6 +75,7 @@ export function form({ draw, refresh, go }, now = null) {
   const save = async (event) => {
     event.preventDefault();
     const { name, condition, ...others } = gate;
+    if (before && !(await askToConfirm(`Save gate ${name}? It opens at once if its conditions hold.`, "Save"))) return;
     try {
       await post(`/api/gates/${encodeURIComponent(name)}/set`, {
         ...others,
@@ -82,6 +83,7 @@ export function form({ draw, refresh, go }, now = null) {
         admit_late: gate.rearm === "empty" && gate.admit_late,
         condition: plain(condition),
         before,
+        is_new: !before,
         keep: true,
       });
       draft = null;

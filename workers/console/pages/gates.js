@@ -3,7 +3,7 @@
 import { get, isAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { actionButton, badge, elapsedTime, emptyText, link, pageHeader, relativeTime } from "./components.js";
-import { formatNumber, localTimes, plural } from "./format.js";
+import { formatDuration, formatNumber, localTimes, plural } from "./format.js";
 
 const SLOTS_MAX = 50;
 
@@ -40,6 +40,7 @@ export const state = (gate) => badge(gate.state.is_open ? "open" : "shut");
 /** The state and conditions of a gate, with the possible actions. */
 export function body(gate, refresh) {
   const at = `/api/gates/${gate.name}`;
+  const shown = { since_unix_ms: gate.state.since_unix_ms };
   const reloads = { onDone: refresh };
   return [
     gate.note ? h("p", null, gate.note) : null,
@@ -68,18 +69,16 @@ export function body(gate, refresh) {
         actionButton(
           `Approve ${signal}`,
           `${at}/signal`,
-          { signal },
+          { signal, ...shown },
           { question: `Approve ${signal} for gate ${gate.name}?`, style: "strong", ...reloads },
         ),
       ),
       gate.state.is_open
         ? actionButton("Shut", `${at}/shut`, {}, reloads)
-        : actionButton(
-            "Open by hand",
-            `${at}/open`,
-            {},
-            { question: `Open ${gate.name} even though its conditions do not hold?`, ...reloads },
-          ),
+        : actionButton("Open by hand", `${at}/open`, shown, {
+            question: `Open ${gate.name} even though its conditions do not hold?`,
+            ...reloads,
+          }),
     ),
   ];
 }
@@ -89,6 +88,12 @@ export function conditions(verdict) {
   return h("ul", { class: "conditions" }, condition(verdict));
 }
 
+/** The words of a condition, which are stored with UTC and plain seconds. */
+const readable = (words) =>
+  localTimes(words)
+    .replace(/(?<= )\d{2,}(\.\d+)? s\b/g, (seconds) => formatDuration(Number.parseFloat(seconds) * 1000, 4))
+    .replace(" 1 jobs ", " 1 job ");
+
 function condition(verdict) {
   const { condition: words, holds, value, target, since_unix_ms: at, by, parts } = verdict;
   if (parts.length === 1) return condition(parts[0]); // a group of one condition
@@ -96,10 +101,11 @@ function condition(verdict) {
     "li",
     { class: holds ? "holds" : "" },
     h("span", { class: "mark", role: "img", "aria-label": holds ? "holds" : "does not hold yet" }, holds ? "✓" : "○"),
-    localTimes(words),
+    readable(words),
+    !(holds || parts.length || by || target > 1) && h("small", null, " · not yet"),
     parts.length ? h("small", null, ` · ${value} of ${parts.length} met`) : null,
     at ? h("small", null, " · ", relativeTime(at)) : null,
-    by ? h("small", null, ` · ${localTimes(by)}`) : null,
+    by ? h("small", null, ` · ${readable(by)}`) : null,
     parts.length ? h("ul", null, parts.map(condition)) : target > 1 && batch(value, target),
   );
 }
@@ -119,8 +125,7 @@ function batch(value, target) {
       "p",
       null,
       h("strong", null, `${formatNumber(value)} of ${formatNumber(target)}`),
-      " ",
-      h("small", null, value < target ? `${formatNumber(target - value)} to go` : "full"),
+      h("small", null, " · ", value < target ? `${formatNumber(target - value)} to go` : "full"),
     ),
   );
 }

@@ -17,6 +17,7 @@ import {
   section,
 } from "./components.js";
 import { formatShortDuration, formatDuration, localTimes } from "./format.js";
+import { resumeButton } from "./queues.js";
 import { startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
@@ -35,7 +36,7 @@ export function view(job, { query }, { refresh, go, draw }) {
     actionButton(
       LABELS[action],
       `/api/jobs/${action}`,
-      { ids: [job.id] },
+      { ids: [job.id], only_dead: job.state === "dead" },
       {
         style: action === "retry" ? "strong" : "",
         queue: job.queue,
@@ -84,7 +85,9 @@ export function view(job, { query }, { refresh, go, draw }) {
               h(
                 "ol",
                 { class: "attempts" },
-                job.attempts.map((each, at) => attempt(each, at, cause)),
+                job.attempts.map((each, at) =>
+                  attempt(each, at, cause, job.state === "done" && at === job.attempts.length - 1),
+                ),
               ),
             )
           : null,
@@ -139,7 +142,7 @@ function currentState(job) {
           null,
           localTimes(reason.words),
           reason.what === "gate" ? [" ", link(`/gates/${reason.name}`, "Show the gate")] : null,
-          reason.what === "pause" ? [" ", actionButton("Resume the queue", `/api/queues/${job.queue}/resume`)] : null,
+          reason.what === "pause" ? [" ", resumeButton("Resume the queue", job.queue)] : null,
           reason.details?.length ? h("pre", null, reason.details.join("\n")) : null,
         ),
       ),
@@ -172,12 +175,20 @@ function timeline(job) {
   );
 }
 
-function attempt(each, at, shownCause) {
+function attempt(each, at, shownCause, hasResult) {
   const failed = Boolean(each.cause);
   return h(
     "li",
     { "data-key": `${at} ${each.number}` },
-    h("h3", null, `Attempt ${each.number}`, " ", badge(failed ? "failed" : "done"), " ", h("small", null, each.worker)),
+    h(
+      "h3",
+      null,
+      `Attempt ${each.number}`,
+      " ",
+      failed ? badge("failed") : hasResult && badge("done"),
+      " ",
+      h("small", null, each.worker),
+    ),
     failed
       ? each.cause === shownCause
         ? h("p", { class: "quiet" }, "Its error is shown above.")

@@ -211,6 +211,7 @@ function actionBar(data, query, states, tools) {
   const possible = Object.keys(ACTIONS)
     .filter((act) => isAllowed(`/api/jobs/${act}`, query.get("queue")))
     .filter((act) => !states.length || states.some((state) => ACTIONS[act].includes(state)));
+  const areDead = data.jobs.every((job) => job.state === "dead" || !selected.has(job.id));
   const all = data.jobs.length > 0 && data.jobs.every((job) => selected.has(job.id));
   const selectAll = () => {
     for (const job of data.jobs)
@@ -231,13 +232,18 @@ function actionBar(data, query, states, tools) {
     ),
     selected.size
       ? possible.map((act) =>
-          actionButton(`${name(act)} ${selected.size}`, `/api/jobs/${act}`, () => ({ ids: [...selected] }), {
-            question: `${name(act)} ${plural(selected.size, "job")}?`,
-            onDone: () => {
-              selected.clear();
-              return tools.refresh();
+          actionButton(
+            `${name(act)} ${selected.size}`,
+            `/api/jobs/${act}`,
+            { ids: [...selected], only_dead: areDead },
+            {
+              question: `${name(act)} ${plural(selected.size, "job")}?`,
+              onDone: () => {
+                selected.clear();
+                return tools.refresh();
+              },
             },
-          }),
+          ),
         )
       : possible.map((act) =>
           h(

@@ -3,7 +3,7 @@
 import { absoluteTime, actionButton, badge, facts, jsonText, link, section } from "./components.js";
 import { h } from "./dom.js";
 import { localTimes } from "./format.js";
-import { parseJson } from "./json.js";
+import { parseTyped } from "./json.js";
 import { logText } from "./log.js";
 import { detail, timeAxis } from "./time_axis.js";
 
@@ -27,14 +27,15 @@ const JOB_ID = /^[\w.@-]+:[0-9a-f]{21}$/;
 
 /** The journal of a job; `query` names the selected call. */
 export function journal(job, query, refresh) {
-  const { rows, waits, choices, state, is_cut: isCut } = job.journal;
+  const { rows, waits, choices, state, last_change, is_cut: isCut } = job.journal;
   const page = `/jobs/${encodeURIComponent(job.id)}`;
   const keyOf = (row) => `${row.name} ${row.started_unix_ms}`;
   const selected =
     rows.find((row) => keyOf(row) === query.get("step")) ?? rows.findLast((row) => row.can_answer) ?? rows.at(-1);
   const act = (label, action, body, question, done = undefined) =>
     actionButton(label, `/api${page}/${action}`, body, { question, done, onDone: refresh });
-  const resolve = (label, choice, question) => choices.includes(choice) && act(label, "resolve", { choice }, question);
+  const resolve = (label, choice, question) =>
+    choices.includes(choice) && act(label, "resolve", { choice, last_change }, question);
   const unlessOffered = (command, signal) => (rows.some((row) => row.signal === signal) ? "" : command);
   const axisRow = (row) => ({
     key: keyOf(row),
@@ -138,7 +139,6 @@ function details(job, row, act) {
   const named = kind === "enqueue" ? [row.value].flat() : kind === "result" ? row.note.split(" ") : [];
   const children = named.filter((each) => JOB_ID.test(each));
   const failures = row.spans.filter((each) => each.error).reverse();
-  const log = job.attempts.map((each) => each.log).join("");
   return [
     h("h3", null, label, " ", badge(row.status)),
     facts(
@@ -165,11 +165,12 @@ function details(job, row, act) {
     failures.length
       ? failures.map(({ last, error }) => detail(`Error of attempt ${last}`, logText(error)))
       : detail("Last error", row.error && logText(row.error)),
-    detail("Log of the function", log && logText(log)),
+    detail("Log", row.log && logText(row.log)),
   ];
 }
 
 function actions(job, row, act) {
+  const step = { step: row.name, last_change: job.journal.last_change };
   const isIdle = ["later", "dead"].includes(job.state);
   const id = `value of ${row.name}`.replaceAll(" ", "-");
   const value = () => {
@@ -187,7 +188,7 @@ function actions(job, row, act) {
       )
     : isIdle &&
       row.can_answer &&
-      act("Answer", "answer", () => ({ step: row.name, value: value() }), `Set the result of ${row.name}?`);
+      act("Answer", "answer", () => ({ ...step, value: value() }), `Set the result of ${row.name}?`);
   return h(
     "div",
     { class: "acts" },
@@ -197,15 +198,16 @@ function actions(job, row, act) {
     ],
     (isIdle || job.state === "done") &&
       row.source &&
-      act("Redo", "redo", { step: row.name }, `Forget ${row.name} and all later records, and run their steps again?`),
+      act("Redo", "redo", step, `Forget ${row.name} and all later records, and run their steps again?`),
   );
 }
 
 /** A value as typed: JSON, or else the text itself. */
 function parsed(text) {
   try {
-    return parseJson(text || "null");
-  } catch {
+    return parseTyped(text || "null");
+  } catch (error) {
+    if (error instanceof RangeError) throw error;
     return text;
   }
 }

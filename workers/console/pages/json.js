@@ -15,6 +15,18 @@ export function parseJson(text) {
   );
 }
 
+const digitsOf = (number) => number.replace(/e.*|[-.]/gi, "").replace(/^0+|0+$/g, "");
+
+/** Like parseJson, for what a person has typed. Throws RangeError if a number would lose digits. */
+export function parseTyped(text) {
+  const value = parseJson(text);
+  const isRounded = (token) => /^-?\d+[.e]/i.test(token) && digitsOf(token) !== digitsOf(String(Number(token)));
+  const lost = text.match(TEXT_OR_NUMBER)?.find(isRounded);
+  if (lost)
+    throw new RangeError(`The number ${lost} would be rounded to ${Number(lost)}. For a Decimal, put it in quotes.`);
+  return value;
+}
+
 /** Like JSON.stringify. */
 export function toJson(value, indent = 0, replace = (_name, each) => each) {
   const marked = JSON.stringify(

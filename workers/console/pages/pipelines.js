@@ -27,7 +27,7 @@ export function view({ running, ended, text }, _route, { go }) {
     name: "text",
     type: "search",
     value: text,
-    placeholder: "nightly failed",
+    placeholder: "such as: nightly failed",
     "data-own": true,
   });
   return [

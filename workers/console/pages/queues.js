@@ -2,7 +2,18 @@
 
 import { get, isAllowed, post } from "./api.js";
 import { formValues, h } from "./dom.js";
-import { actionButton, badge, emptyText, errorText, link, notify, pageHeader, section, table } from "./components.js";
+import {
+  actionButton,
+  askToConfirm,
+  badge,
+  emptyText,
+  errorText,
+  link,
+  notify,
+  pageHeader,
+  section,
+  table,
+} from "./components.js";
 import { formatNumber, limitText, plural } from "./format.js";
 
 export const STATES = [
@@ -112,9 +123,14 @@ export function view({ queues, count, limits, celery }, _route, { refresh }) {
   ];
 }
 
+export function resumeButton(label, name, options = {}) {
+  const question = `Resume queue ${name}? Its waiting jobs then start.`;
+  return actionButton(label, `/api/queues/${name}/resume`, {}, { question, ...options });
+}
+
 export const pauseButton = (queue, refresh) =>
   "pause" in queue.shut
-    ? actionButton("Resume", `/api/queues/${queue.name}/resume`, {}, { style: "strong", onDone: refresh })
+    ? resumeButton("Resume", queue.name, { style: "strong", onDone: refresh })
     : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { onDone: refresh });
 
 // The server would take a slash for the end of the name, even an encoded one.
@@ -130,6 +146,7 @@ function form(queues, refresh) {
       rate: Number(fields.rate),
       period_ms: Math.round(Number(fields.per) * 1000),
     };
+    if (!(await askToConfirm(`Set the limit ${fields.limit}? This replaces any rule that it has.`, "Save"))) return;
     try {
       const limit = await post(`${limitPath(fields.limit)}/set`, rule);
       notify(`${limit.name}: ${limit.text}`);

@@ -86,7 +86,11 @@ export function runGrid(schedule, { stages, days }, backfill, { draw, refresh })
           h(
             "tr",
             null,
-            h("th", { scope: "col" }, longest > 1 ? `Took up to ${formatShortDuration(longest)}` : "Day"),
+            h(
+              "th",
+              { scope: "col" },
+              longest > 1 ? `Took up to ${formatShortDuration(longest).replaceAll(" ", "\u00a0")}` : "Day",
+            ),
             days.map(heading),
           ),
         ),
@@ -112,7 +116,9 @@ export function runGrid(schedule, { stages, days }, backfill, { draw, refresh })
           ),
         ),
     ),
-    backfill ? progress(path, backfill, refresh) : mayChoose && backfillForm(path, today, choose, refresh),
+    backfill
+      ? progress(path, backfill, refresh)
+      : mayChoose && backfillForm(path, schedule.revision, today, choose, refresh),
   );
 }
 
@@ -147,6 +153,7 @@ function stageCell({ day, stages }, name) {
 
 function progress(path, backfill, refresh) {
   const reloads = { onDone: refresh };
+  const shown = { period: [backfill.after_unix_ms, backfill.until_unix_ms] };
   const question = "Cancel the backfill, including its runs that have not ended?";
   return h(
     "div",
@@ -154,13 +161,16 @@ function progress(path, backfill, refresh) {
     h("progress", { value: backfill.started, max: backfill.total, "aria-hidden": "true" }),
     h("p", null, `At present, ${backfill.text}.`),
     backfill.paused
-      ? actionButton("Resume the backfill", `${path}/resume`, {}, reloads)
+      ? actionButton("Resume the backfill", `${path}/resume`, shown, {
+          question: "Start the remaining runs of the backfill?",
+          ...reloads,
+        })
       : actionButton("Pause the backfill", `${path}/pause`, {}, reloads),
-    actionButton("Cancel the backfill", `${path}/cancel`, {}, { question, ...reloads }),
+    actionButton("Cancel the backfill", `${path}/cancel`, shown, { question, ...reloads }),
   );
 }
 
-function backfillForm(path, today, choose, refresh) {
+function backfillForm(path, revision, today, choose, refresh) {
   const start = async (event) => {
     event.preventDefault();
     const { first, last, only, max_running } = formValues(event.currentTarget);
@@ -185,7 +195,7 @@ function backfillForm(path, today, choose, refresh) {
           ),
         )
       ) {
-        await post(path, { ...body, last: dues.at(-1) }); // not what has become due while the question was open
+        await post(path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
         notify("The backfill is started");
         choose("", "");
         await refresh();

@@ -11,25 +11,25 @@ const CAUSES = { due: "", run: "run by hand", backfill: "backfill", buffered: "a
 export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
 
 /** The runs, given oldest first; all but the newest are folded. */
-export function runList(at, runs, refresh) {
+export function runList(schedule, runs, refresh) {
   if (!runs.length) return section("Runs", emptyText("It has not run yet."));
   const earlier = runs.slice(0, -RUNS_SHOWN);
   return section(
     "Runs",
-    runTable(at, runs.slice(-RUNS_SHOWN), refresh),
-    earlier.length > 0 && h("details", null, h("summary", null, "Earlier runs"), runTable(at, earlier, refresh)),
+    runTable(schedule, runs.slice(-RUNS_SHOWN), refresh),
+    earlier.length > 0 && h("details", null, h("summary", null, "Earlier runs"), runTable(schedule, earlier, refresh)),
   );
 }
 
 /** Whether a run comes from "Run now", so that its time is no due time of the rule. */
 const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
 
-function runTable(at, runs, refresh) {
+function runTable(schedule, runs, refresh) {
   const again = (run) =>
     actionButton(
       "Run again",
-      `${at}/run`,
-      { due: run.due },
+      `/api/schedules/${schedule.name}/run`,
+      { due: run.due, revision: schedule.revision },
       { question: `Run ${run.due_text} again?`, onDone: refresh },
     );
   return table(

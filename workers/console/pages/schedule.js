@@ -29,7 +29,8 @@ const NEW = "new";
 const TYPING_MS = 150; // delay after the last key before the due times are requested
 let draft = null;
 let month = ""; // of the calendar; the current one if empty
-let signature = null; // of the function in the form
+let derived = null; // what follows from the form: {job, signature, preview}
+let requests = 0; // for `derived`; only the answer to the last one counts
 let typing = 0;
 
 export const topic = "all"; // the state of a run is that of its jobs
@@ -37,25 +38,36 @@ export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${
 export const isUnsaved = () => Boolean(draft?.isEdited);
 
 export function enter() {
-  [draft, month, signature] = [null, "", null];
+  [draft, month, derived] = [null, "", null];
   resetGrid();
 }
+
+export const leave = () => clearTimeout(typing);
 
 export async function load({ name }) {
   const at = `/api/schedules/${name}`;
   const schedule = name === NEW ? { name: "", revision: 0, isNew: true } : await get(at);
   if (schedule.removed) return schedule;
-  const current = isUnsaved() ? draft : new Draft(schedule);
-  const { job } = current.fields;
-  if (signature?.job !== job) signature = { job, ...(await get(`/api/signature?job=${encodeURIComponent(job)}`)) };
-  const data = { ...schedule, signature, preview: await previewOf(at, current), past: [] };
-  if (schedule.isNew) return data;
+  const { preview } = await derive(isUnsaved() ? draft : new Draft(schedule));
+  if (schedule.isNew) return { ...schedule, past: [] };
+  const shownMonth = preview.month || month || new Date().toISOString().slice(0, 7);
   const [activity, grid, past] = await Promise.all([
     get(`${at}/runs`),
     get(`${at}/grid?${gridQuery()}`),
-    data.preview.month && get(`${at}/grid?days=31&last=${addDays(`${data.preview.month}-01`, 30)}`),
+    get(`${at}/grid?days=31&last=${addDays(`${shownMonth}-01`, 30)}`),
   ]);
-  return { ...data, activity, grid, past: past?.days };
+  return { ...schedule, activity, grid, past: past.days };
+}
+
+/** Request the parameters of the function in the form, and the due times of its rule. */
+async function derive(current) {
+  const [request, { job }] = [++requests, current.fields];
+  const [signature, preview] = await Promise.all([
+    derived?.job === job ? derived.signature : get(`/api/signature?job=${encodeURIComponent(job)}`),
+    previewOf(`/api/schedules/${current.schedule.name || NEW}`, current),
+  ]);
+  if (request === requests || !derived) derived = { job, signature, preview };
+  return derived;
 }
 
 /** The due times with the edited rule, or why there are none. The other fields need not be valid yet. */
@@ -75,32 +87,36 @@ export function view(data, _route, tools) {
   const at = `/api/schedules/${data.name}`;
   if (data.removed) {
     return [
-      pageHeader(data.name, actionButton("Restore", `${at}/undo`, {}, { style: "strong", onDone: refresh })),
+      pageHeader(
+        data.name,
+        restoreButton("Restore", data, data.history.findLast((each) => !each.removed).number, refresh, "strong"),
+      ),
       emptyText("This schedule was removed."),
       drift(data),
-      history(data, at, refresh),
+      history(data, refresh),
     ];
   }
   if (!isUnsaved()) draft = new Draft(data);
   if (data.isNew) return [pageHeader("New schedule"), editor(data, tools)];
   const parts = [editor(data, tools), runGrid(data, data.grid, data.activity.backfill, tools)];
+  const shown = { revision: data.revision };
   const skipped = data.state.skipped_in_a_row;
   const last = data.activity.runs.at(-1);
   return [
     pageHeader(
       [data.name, " ", data.paused ? badge("paused") : null],
-      actionButton("Run now", `${at}/run`, {}, { question: runQuestion(data), onDone: ({ job }) => go(pageOf(job)) }),
+      actionButton("Run now", `${at}/run`, shown, {
+        question: runQuestion(data),
+        onDone: ({ job }) => go(pageOf(job)),
+      }),
       data.paused
-        ? actionButton("Resume", `${at}/resume`, {}, { onDone: refresh })
+        ? actionButton("Resume", `${at}/resume`, shown, { question: `Resume schedule ${data.name}?`, onDone: refresh })
         : actionButton("Pause", `${at}/pause`, {}, { onDone: refresh }),
-      data.history.length > 1 &&
-        actionButton("Undo the last edit", `${at}/undo`, {}, { onDone: () => discard(refresh) }),
-      actionButton(
-        "Remove",
-        `${at}/remove`,
-        {},
-        { question: `Remove schedule ${data.name}? It can be restored.`, onDone: () => discard(refresh) },
-      ),
+      data.undo_to > 0 && restoreButton("Undo the last edit", data, data.undo_to, refresh),
+      actionButton("Remove", `${at}/remove`, shown, {
+        question: `Remove schedule ${data.name}? It can be restored.`,
+        onDone: () => discard(refresh),
+      }),
     ),
     h(
       "section",
@@ -120,16 +136,17 @@ export function view(data, _route, tools) {
       drift(data),
     ),
     data.pipeline ? parts.reverse() : parts,
-    h("div", { class: "beside" }, runList(at, data.activity.runs, refresh), history(data, at, refresh)),
+    h("div", { class: "beside" }, runList(data, data.activity.runs, refresh), history(data, refresh)),
   ];
 }
 
-function editor(data, tools) {
+function editor(stored, tools) {
+  const data = { ...stored, signature: derived.signature, preview: derived.preview };
   const { draw, refresh } = tools;
   const onChange = () => {
     draw();
     clearTimeout(typing);
-    typing = setTimeout(refresh, TYPING_MS);
+    typing = setTimeout(() => derive(draft).then(draw, refresh), TYPING_MS);
   };
   const showMonth = (other) => {
     month = other;
@@ -195,7 +212,25 @@ function drift({ declared }) {
   );
 }
 
-function history(data, at, refresh) {
+const changeList = (changes) =>
+  changes.length > 0 &&
+  h(
+    "ul",
+    { class: "changes" },
+    changes.map((each) => h("li", null, each)),
+  );
+
+/** A button that shows what a version would change, and restores it unless somebody has edited the schedule since. */
+function restoreButton(label, { name, history, revision = 0 }, to, refresh, style = "") {
+  const version = history.find((each) => each.number === to);
+  if (!version) return null;
+  const action = version.removed ? `Remove schedule ${name} again?` : `Restore version ${to} of ${name}?`;
+  const question = `${action}${isUnsaved() ? " Your changes in the form are discarded." : ""}`;
+  const options = { question, details: changeList(version.restore_changes), style, onDone: () => discard(refresh) };
+  return actionButton(label, `/api/schedules/${name}/undo`, { to, revision }, options);
+}
+
+function history(data, refresh) {
   const newestFirst = [...data.history].reverse();
   return section(
     "History",
@@ -215,21 +250,8 @@ function history(data, at, refresh) {
             ` by ${edit.by || "?"}`,
             edit.why ? `: ${edit.why}` : "",
           ),
-          edit.changes.length
-            ? h(
-                "ul",
-                { class: "changes" },
-                edit.changes.map((each) => h("li", null, each)),
-              )
-            : null,
-          index
-            ? actionButton(
-                `Restore version ${edit.number}`,
-                `${at}/undo`,
-                { to: edit.number },
-                { onDone: () => discard(refresh) },
-              )
-            : null,
+          changeList(edit.changes),
+          index > 0 && !edit.removed && restoreButton(`Restore version ${edit.number}`, data, edit.number, refresh),
         ),
       ),
     ),

@@ -67,7 +67,7 @@ function byDay({ month, days, where }, go) {
             title: `${due.name}: ${timesText(due, where)}`,
             "data-state": due.more ? "often" : "waits",
           },
-          h("strong", null, due.more ? "often" : timesText(due, where)),
+          h("strong", null, due.more ? "4+ times" : timesText(due, where)),
           " ",
           due.name,
         ),
@@ -106,7 +106,7 @@ function list(schedules, refresh) {
               actionButton(
                 "Run now",
                 `/api/schedules/${each.name}/run`,
-                {},
+                { revision: each.revision },
                 {
                   question: `Run schedule ${each.name} now?`,
                   onDone: refresh,
@@ -116,7 +116,12 @@ function list(schedules, refresh) {
                 },
               ),
               each.paused
-                ? actionButton("Resume", `/api/schedules/${each.name}/resume`, {}, { onDone: refresh })
+                ? actionButton(
+                    "Resume",
+                    `/api/schedules/${each.name}/resume`,
+                    { revision: each.revision },
+                    { question: `Resume schedule ${each.name}?`, onDone: refresh },
+                  )
                 : actionButton("Pause", `/api/schedules/${each.name}/pause`, {}, { onDone: refresh }),
             ],
             "acts",

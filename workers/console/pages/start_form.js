@@ -2,8 +2,8 @@
 
 import { isAllowed, post } from "./api.js";
 import { formValues, h } from "./dom.js";
-import { errorText, notify } from "./components.js";
-import { parseJson, toJson } from "./json.js";
+import { askToConfirm, errorText, jsonText, notify } from "./components.js";
+import { parseTyped, toJson } from "./json.js";
 
 /** `like` is the id of the job to copy, if any. */
 export function startForm(title, { name, args, queue, like = "" }, go) {
@@ -12,14 +12,11 @@ export function startForm(title, { name, args, queue, like = "" }, go) {
     event.preventDefault();
     const fields = formValues(event.currentTarget),
       pressed = event.currentTarget.querySelector("button");
-    pressed.busy = pressed.disabled = true;
     try {
-      const { id } = await post("/api/jobs/start", {
-        name,
-        like,
-        queue: fields.queue.trim(),
-        args: parseJson(fields.args.trim() || "{}"),
-      });
+      const body = { name, like, queue: fields.queue.trim(), args: parseTyped(fields.args.trim() || "{}") };
+      if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", jsonText(body.args)))) return;
+      pressed.busy = pressed.disabled = true;
+      const { id } = await post("/api/jobs/start", body);
       go(`/jobs/${id}`);
     } catch (error) {
       notify(error instanceof SyntaxError ? `Arguments: ${error.message}` : errorText(error), "bad");
