@@ -75,10 +75,11 @@ def test_typing_requests_only_the_due_times_and_rounds_no_number(served, page):
     page.wait_for("#live", "live")
     page.wait_for("aside", "At 09:30")
     for hour in range(10, 14):
-        page.choose("[name=time]", f"{hour}:00")
+        page.type("[name=line]", f"0 {hour} * * *")
         page.wait_for("aside", f"At {hour}:00")
     paths = page.run("return performance.getEntriesByType('resource').map((each) => each.name)")
-    assert sum(each.endswith("/runs") for each in paths) <= 2  # on opening, and on connecting
+    previews, runs = (sum(part in each for each in paths) for part in ("/s/preview", "/s/runs"))
+    assert previews - runs >= 3  # a live update, which may come at any time, requests both
     page.type("[name='args.parts']", "[12.50, 1e-7, 12345678901234567.89]")
     page.click("form button", "Save")
     page.wait_for("#message", "12345678901234567.89 would be rounded")

@@ -111,10 +111,14 @@ export function argumentFields(draft, group, parameters, onChange) {
     const text = typed.get(path)?.text ?? (!isShown || value === kind.empty ? "" : (kind.show ?? String)(value));
     const oninput = ({ target: { value: text } }) => {
       try {
-        object[name] = text ? (kind.read ?? String)(text) : withheld || kind.empty;
+        const entered = text ? (kind.read ?? String)(text) : withheld || kind.empty;
+        // An undeclared argument has a field only as long as it has a value.
+        if (entered === undefined && required === undefined) throw new SyntaxError("empty");
+        object[name] = entered;
         typed.set(path, { kind, text, withheld });
       } catch (error) {
-        const fault = error instanceof RangeError ? error.message : `${labelOf(path)} must be ${kind.hint}.`;
+        const fault =
+          error instanceof RangeError ? error.message : `${labelOf(path)} must be ${kind.hint || "chosen"}.`;
         typed.set(path, { kind, text, withheld, fault });
       }
       store();
