@@ -194,7 +194,7 @@ def test_a_gate_is_created_edited_approved_opened_and_shut(served: Served, page:
     page.click("button", "Edit")
     page.choose("[aria-label='Number of jobs']", "2")
     page.confirm("form button", "Save")
-    page.wait_for(".conditions", "0 of 2")
+    page.wait_for(".batch", "0 of 2")
     page.confirm("button", "Approve tested")
     page.wait_for(".conditions .holds", "tested")
     page.click("button", "Edit")
