@@ -105,7 +105,8 @@ class Witness:
     def _note_pace(self, events: list[Event]) -> None:
         puts = [event.kv for event in events if event.kind is EventKind.PUT]
         bucket = next((decode_bucket(kv.value) for kv in puts if kv.key == self._bucket), None)
-        count = sum(kv.key.startswith(self._admitted) for kv in puts)
+        # A worker writes the entry again when it reports the start.
+        count = sum(kv.version == 1 and kv.key.startswith(self._admitted) for kv in puts)
         if bucket is not None:
             self.paced.append((bucket.at_unix_ms, count))
         elif count:
