@@ -24,7 +24,7 @@ class PackingPace:
             packing, unpacked_keys=min(packing.unpacked_keys, 1), lease_lead_ms=0
         )
         self._early = attrs.evolve(packing, unpacked_keys=-(-packing.unpacked_keys // _EARLY_SHARE))
-        self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
+        self._samples: deque[tuple[float, int, int]] = deque()  # time, revision, number of keys
         self.has_begun = False
         """Whether the store has ever been large enough; most are not."""
         self.has_more = False
@@ -37,16 +37,27 @@ class PackingPace:
         is_crowded = self._packing.is_crowded(store.key_count - store.packed_count)
         if store.ledger.used_bytes and not (is_tight or is_crowded):
             self._packing = self._early
-        packing, revisions = self._packing, self._revisions
-        if not revisions or now_ms - revisions[-1][0] >= packing.idle_ms / _SAMPLES:
-            revisions.append((now_ms, store.revision))
-        while revisions and now_ms - revisions[0][0] >= packing.idle_ms:
-            self._idle_revision = revisions.popleft()[1]
-        most, packed = packing.unpacked_keys, store.packed_count
+        self._sample(store, now_ms)
+        most, packed = self._packing.unpacked_keys, store.packed_count
         excess = max(store.key_count - packed - most, 0) if most else 0
         self.has_begun |= bool(excess or packed)
         more = excess and _EXCESS_PARTS * excess // most
         self.steps = min(1 + more, _STEPS_MAX) if self.has_begun else 0
+
+    def _sample(self, store: Store, now_ms: float) -> None:
+        """Find the keys that are idle: old enough, or older than as many new keys as may stay.
+
+        By time alone, the memory of a bulk load would grow with its rate.
+        """
+        packing, samples = self._usual, self._samples
+        if not samples or now_ms - samples[-1][0] >= packing.idle_ms / _SAMPLES:
+            samples.append((now_ms, store.revision, store.key_count))
+        while samples:
+            at_ms, revision, keys = samples[0]
+            if now_ms - at_ms < packing.idle_ms and not packing.is_crowded(store.key_count - keys):
+                break
+            self._idle_revision = revision
+            samples.popleft()
 
     def go_on(self, store: Store, time_ms: int) -> None:
         """Do one of the steps; `time_ms` is the cluster time."""

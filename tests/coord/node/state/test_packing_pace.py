@@ -43,6 +43,18 @@ def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick(
     assert [tick(ms) for ms in (0, 29_999, 30_000, 30_020, 30_040)] == [0, 0, *packed]
 
 
+@pytest.mark.parametrize(("prefix", "packed"), [(b"new", 1_000), (b"k", 0)])
+def test_a_bulk_load_is_packed_without_waiting_but_rewrites_are_not(prefix, packed) -> None:
+    feed, pace = Feed(), PackingPace(PackingSettings(unpacked_keys=100, idle_ms=30_000))
+    feed.many(*_PUTS[:1_000])
+    pace.tick(feed.store, 0)
+    feed.many(*[Put(prefix + b"%04d" % number) for number in range(200)], Compact(1_200))
+    pace.tick(feed.store, 1_000)
+    while pace.steps:
+        pace.go_on(feed.store, 0)
+    assert feed.store.packed_count == packed
+
+
 def test_a_step_that_finds_nothing_to_pack_is_the_last_of_its_tick() -> None:
     feed, pace = Feed(), PackingPace(PackingSettings(unpacked_keys=1, idle_ms=0))
     feed.many(Put(b"z"), *_PUTS, Compact(3))
