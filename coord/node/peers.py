@@ -42,7 +42,10 @@ class Forward(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=101):
 
 
 class ForwardRejected(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=102):
-    """A frame of forward `number` was not proposed, and will not be through that forward."""
+    """A frame of forward `number` was not proposed, and will not be through that forward.
+
+    With the code LOST_ANSWER, the sender has restarted, and does not know what it did before.
+    """
 
     cluster: int
     to: int

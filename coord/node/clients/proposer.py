@@ -4,6 +4,8 @@ If there is no leader, the frame is rejected at once, to the client or to the fo
 rejected frame had no effect, so the client can send it again with the same numbers.
 """
 
+from sys import maxsize
+
 from coord.auth.policy import Identity
 from coord.errors import ErrorCode, ProtocolError
 from coord.node.clients.admission import Admission
@@ -67,6 +69,7 @@ class Proposer:
         window_ops = _WINDOW_SLICES * settings.apply_slice_ops
         self._admission = Admission(window_ops, settings.proposals_bytes_max)
         self._admitting_term = 0
+        self._first_led_term = maxsize  # of this process
         self._unscreened = WriteBatch()  # admitted frames that cannot be checked yet
 
     @property
@@ -84,6 +87,7 @@ class Proposer:
         term = soft_state.term if self._consensus.serves else 0
         if term != self._admitting_term:
             self._admitting_term = term
+            self._first_led_term = min(self._first_led_term, term or maxsize)
             self._reject(self._unscreened, ErrorCode.NOT_LEADER)
             self._reject(self._admission.give_up(), ErrorCode.NOT_LEADER)
             self._unscreened = WriteBatch()
@@ -187,6 +191,8 @@ class Proposer:
         self._seen[origin] = None
         if len(self._seen) > _SEEN_MAX:
             del self._seen[next(iter(self._seen))]
+        if self._consensus.leads:
+            self._first_led_term = min(self._first_led_term, self._consensus.soft_state.term)
         users = forward.users or ((("", 0),) * len(forward.frames))
         addresses = forward.addresses or ("",) * len(forward.frames)
         for encoded, user, address in zip(forward.frames, users, addresses, strict=False):
@@ -195,7 +201,12 @@ class Proposer:
             except ProtocolError as error:
                 self._report("forwarded frame refused", {"reason": str(error)})
                 continue
-            if isinstance(frame, WriteFrame):
+            if not isinstance(frame, WriteFrame):
+                continue
+            if forward.term < self._first_led_term:
+                # It was meant for the process before this one, which may have proposed a copy.
+                self._reject_forwarded(frame, origin, ErrorCode.LOST_ANSWER)
+            else:
                 self._writes.take_forwarded(encoded, frame, origin, Identity(*user, address))
 
     def take_rejected(self, rejected: ForwardRejected) -> None:
@@ -242,21 +253,24 @@ class Proposer:
 
     def _reject_foreign(self, drain: WriteBatch, code: ErrorCode, detail: str = "") -> None:
         """Inform forwarding peers that their frames were not proposed."""
-        term = self._consensus.soft_state.term
         for frame, origin in zip(drain.frames, drain.origins, strict=True):
-            if origin == OWN:
-                continue
-            peer, number = origin
-            rejected = ForwardRejected(
-                cluster=self._settings.cluster,
-                to=peer,
-                sender=self._settings.node,
-                term=term,
-                writer=frame.writer,
-                first_seq=frame.first_seq,
-                count=len(frame.ops),
-                number=number,
-                code=code,
-                detail=detail,
-            )
-            self._peers.send(peer, peer_frames.encode(rejected))
+            if origin != OWN:
+                self._reject_forwarded(frame, origin, code, detail)
+
+    def _reject_forwarded(
+        self, frame: WriteFrame, origin: tuple[int, int], code: ErrorCode, detail: str = ""
+    ) -> None:
+        peer, number = origin
+        rejected = ForwardRejected(
+            cluster=self._settings.cluster,
+            to=peer,
+            sender=self._settings.node,
+            term=self._consensus.soft_state.term,
+            writer=frame.writer,
+            first_seq=frame.first_seq,
+            count=len(frame.ops),
+            number=number,
+            code=code,
+            detail=detail,
+        )
+        self._peers.send(peer, peer_frames.encode(rejected))

@@ -6,7 +6,8 @@ from coord.errors import ErrorCode
 from coord.node.peers import Forward, ForwardRejected
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteRejected
-from tests.coord.node.one_of_three import FRAME, ROUTE, Follower
+from coord.raft.messages import Heartbeat
+from tests.coord.node.one_of_three import FRAME, ROUTE, Follower, Leader
 
 
 def _reject(follower: Follower, number: int) -> list[object]:
@@ -44,7 +45,8 @@ def test_what_cannot_be_forwarded_is_rejected_at_once() -> None:
 
 @pytest.mark.parametrize("copies", [1, 2, 5])
 def test_copies_of_a_forward_get_one_answer(copies: int) -> None:
-    follower = Follower()  # not the leader, so it rejects what is forwarded to it
+    follower = Leader()
+    follower.hear(Heartbeat(7, 1, 2, 2, 0, 0))  # deposed, so it rejects what is forwarded to it
     forward = Forward(7, 1, 3, 1, (client_frames.encode(FRAME),), 41)
     for _ in range(copies):
         follower.hear(forward)
@@ -52,3 +54,10 @@ def test_copies_of_a_forward_get_one_answer(copies: int) -> None:
     assert [(each.to, each.number, each.code) for each in told] == [
         (3, 41, int(ErrorCode.NOT_LEADER))
     ]
+
+
+def test_a_restarted_leader_does_not_claim_that_a_forward_was_not_proposed() -> None:
+    restarted = Follower()
+    restarted.hear(Forward(7, 1, 3, 1, (client_frames.encode(FRAME),), 41))
+    (told,) = [sent for sent in restarted.peers.sent if isinstance(sent, ForwardRejected)]
+    assert told.code == ErrorCode.LOST_ANSWER
