@@ -25,7 +25,7 @@ from coord.raft.messages import (
     TimeoutNow,
     Transfer,
 )
-from coord.raft.progress import Progress, ProgressEvent, ProgressState
+from coord.raft.progress import GRACE_HEARTBEATS, Progress, ProgressEvent, ProgressState
 from coord.raft.reads import Asker, ReadRounds
 from coord.raft.replication import Replication
 from coord.raft.state import REFUSED, Behaviour, State, Transitions
@@ -94,6 +94,8 @@ class Leader(Behaviour):
         self._fail_reads(self._reads.take_expired(state.settings.election_ticks))
         self._tick_transfer()
         for progress in self._replication.followers.values():
+            if state.elapsed_ticks >= GRACE_HEARTBEATS * state.settings.heartbeat_ticks:
+                progress.was_active = False
             if progress.shipment is not None:
                 self._replication.snapshots.on_tick(progress)
         if self._heartbeat_ticks >= state.settings.heartbeat_ticks:
@@ -107,7 +109,7 @@ class Leader(Behaviour):
             self._replication.snapshots.on_period(progress)
             if progress.is_active:
                 active.add(progress.node)
-            progress.is_active = False
+            progress.was_active, progress.is_active = progress.is_active, False
         return quorum.has_quorum(self._state.members.current, active)
 
     def on_spare(self, nodes: frozenset[int]) -> None:
@@ -159,7 +161,7 @@ class Leader(Behaviour):
         followers = self._replication.followers
         alive = {state.node}
         for node, progress in followers.items():
-            is_able = progress.is_active and not progress.is_spared
+            is_able = progress.is_responsive and not progress.is_spared
             if is_able and progress.state is ProgressState.REPLICATE:
                 alive.add(node)
         for voter in members.voters:
@@ -344,7 +346,7 @@ class Leader(Behaviour):
         best = 0
         match = -1
         for node, progress in self._replication.followers.items():
-            is_able = progress.is_active and is_voter(self._state.members.current, node)
+            is_able = progress.is_responsive and is_voter(self._state.members.current, node)
             if is_able and not progress.is_spared and progress.match > match:
                 best, match = node, progress.match
         return best

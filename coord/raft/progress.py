@@ -16,6 +16,7 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.raft.messages import SnapshotMeta
 
+GRACE_HEARTBEATS = 2  # after a check of the quorum: one until a follower is asked, one to answer
 _WINDOW_CHUNKS = 8
 _RETRY_TIMEOUTS_MAX = 4
 
@@ -154,6 +155,7 @@ class Progress:
         "node",
         "shipment",
         "state",
+        "was_active",
         "window",
     )
 
@@ -165,12 +167,18 @@ class Progress:
         self.window = window
         self.is_probing = False  #: a probe is out; wait for its answer or a heartbeat's
         self.is_active = False  #: heard from since the last check of the quorum
+        self.was_active = False  #: before that check, if it has had no time to answer since
         self.has_answered = False  #: an append was answered in this period of heartbeats
         self.is_quiet = False  #: none was in the period before
         self.is_spared = False  #: it gets heartbeats only; see coord.raft.messages.PauseReplication
         self.commit_sent = 0  #: highest commit index told in an Append
         self.shipment: SnapshotTransfer | None = None
         self.catch_up_bytes = 0  #: how much log may be kept for it during and after a snapshot
+
+    @property
+    def is_responsive(self) -> bool:
+        """Whether it answers. Unlike `is_active`, this holds right after a check of the quorum."""
+        return self.is_active or self.was_active
 
     def change(self, event: ProgressEvent) -> None:
         """Change the state according to the table."""

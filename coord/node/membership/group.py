@@ -98,7 +98,7 @@ class Group:
             alarm = chores.alarm_to_set(store, short, directory.reports_degradation, now_ms)
             if alarm is not None or not store.alarms:
                 return alarm
-            followers = {int(peer.node): peer.is_active for peer in consensus.core.followers}
+            followers = {int(peer.node): peer.is_responsive for peer in consensus.core.followers}
             return chores.alarm_to_lift(store, followers, now_ms)
         if directory.reports_degradation(consensus.soft_state.leader) is False:
             return chores.alarm_due(store, self.vitals.free_bytes, now_ms)

@@ -130,7 +130,7 @@ class HealthPolicy:
 
     def _alive(self, now_ms: float) -> frozenset[int]:
         for progress in self._consensus.core.followers:
-            if progress.is_active:
+            if progress.is_responsive:
                 self._heard_ms[progress.node] = now_ms
         since_ms = now_ms - self._patience_ms
         return frozenset(

@@ -46,7 +46,7 @@ from coord.protocol.requests import (
 )
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Member, Membership, ProposeMembership
-from coord.raft.progress import Progress, ProgressState
+from coord.raft.progress import GRACE_HEARTBEATS, Progress, ProgressState
 from coord.transport.addresses import secured
 from coord.transport.base import PeerTransport, TransportError
 from coord.version import VERSION
@@ -103,8 +103,9 @@ class Members:
         self._led_since_ms = 0.0
         self._since_ms: dict[tuple[int, str, bool], float] = {}  # by member, and whether it votes
         self._patience_ms = settings.election_ticks * settings.tick_ms
+        grace_ms = GRACE_HEARTBEATS * settings.heartbeat_ticks * settings.tick_ms
         # After this, no dead member counts as alive.
-        self._silence_ms = 2 * (self._patience_ms + _CHECK_MS)
+        self._silence_ms = 2 * (self._patience_ms + _CHECK_MS) + grace_ms
         self._held: dict[int, int] = {}  # by learner: the commit index at the last check
         self._check_at_ms = 0.0
         self._silence = SilenceLog(int(settings.node), settings.tick_ms, report)
@@ -189,7 +190,7 @@ class Members:
 
     def _record_health(self, now_ms: float) -> None:
         for progress in self._consensus.core.followers:
-            if progress.is_active:
+            if progress.is_responsive:
                 self._heard_ms[progress.node] = now_ms
 
     def _health(self, now_ms: float) -> Health:

@@ -261,7 +261,7 @@ def test_a_new_voter_must_have_caught_up_as_a_learner() -> None:
 def test_a_change_whose_quorum_is_not_alive_is_refused() -> None:
     lone = settled()
     lone.receive(HeartbeatReply, 0, sender=2)
-    lone.tick(ELECTION_TICKS)
+    lone.tick(ELECTION_TICKS + 2 * HEARTBEAT_TICKS)  # 3 has had time to answer since the check
     lone.receive(HeartbeatReply, 0, sender=2)
     assert change(lone, Membership((1, 3))) == 0  # 3 is silent
     assert change(lone, Membership((1, 2))) == 2

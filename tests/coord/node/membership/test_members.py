@@ -163,3 +163,14 @@ def test_an_old_version_cannot_join_a_cluster_whose_log_it_cannot_read() -> None
         reply = _knock(leader, name, level=0)
         assert reply.verdict == JoinDecision.REFUSED
         assert "upgrade it to coord" in reply.detail
+
+
+def test_a_member_that_answers_is_never_taken_for_silent_at_a_check_of_the_quorum() -> None:
+    leader = Leader()
+    leader.silent.add(3)
+    leader.pass_ms(3000)
+    for _ in range(2 * leader.settings.election_ticks):
+        leader.clock.advance(leader.settings.tick_ms)
+        leader.node.turn()
+        assert [each.is_responsive for each in leader.node.core.followers] == [True, False]
+        leader.settle()
