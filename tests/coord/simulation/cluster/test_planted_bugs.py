@@ -133,7 +133,7 @@ def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
         kept.ends_ms += ttl_ms
 
     monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", late)
-    assert "session" in _first_failure(_whole, 40, first=20)
+    assert "session" in _first_failure(run_seed, 500, first=9_000_190)
 
 
 def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
