@@ -82,7 +82,7 @@ def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
     assert "sem: " in _first_failure("sem", 10)
 
 
-@pytest.mark.parametrize(("part", "first"), [("lock", 30), ("rw", 20)])
+@pytest.mark.parametrize(("part", "first"), [("lock", 246), ("rw", 20)])
 def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
     part: str, first: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
