@@ -170,7 +170,6 @@ class WatchTable:
             del self._queued[held]
         elif held in self._unplaced:
             self._unplaced.remove(held)
-        self._drop_pieces(held)
         held.number = 0
 
     def request_progress(self, held: HeldWatch, revision: int) -> None:
@@ -266,7 +265,6 @@ class WatchTable:
             return
         self._displace(held)
         held.number = 0
-        self._drop_pieces(held)
         if frame.compact_revision > 0:
             held.sink.end(HistoryCompacted(frame.compact_revision))
         elif frame.code == ErrorCode.LOG_IN_NEEDED:
@@ -288,7 +286,6 @@ class WatchTable:
         lost = [held for held in self._held.values() if held.address == address]
         for held in lost:
             self._displace(held)
-            self._drop_pieces(held)
         for held in lost:
             self._place(held, now_ms)
 
@@ -418,6 +415,7 @@ class WatchTable:
     def _displace(self, held: HeldWatch) -> None:
         del self._held[held.number]
         self._unconfirmed.pop(held.number, None)
+        self._drop_pieces(held)
 
     def _unplace(self, held: HeldWatch, step_at_ms: float) -> None:
         held.number = 0

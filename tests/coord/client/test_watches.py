@@ -109,6 +109,20 @@ def test_pieces_of_a_revision_cut_off_are_asked_for_again() -> None:
     assert sink.batches == [((event(11, b"k1"), event(11, b"k2")), 11)]
 
 
+def test_pieces_from_a_node_that_never_confirmed_the_watch_are_not_delivered_twice() -> None:
+    bench = Bench(A, B)
+    bench.ready(A, B)
+    sink = bench.watch(WatchCreate(0, b"k", b"l", start_revision=11))
+    ((address, create),) = bench.watch_creates()
+    bench.receive(address, events(create.watch, 12, event(11), event(12, b"k1"), more=True))
+    bench.pass_ms(1_100)
+    ((address, create),) = bench.watch_creates()
+    whole = event(11), event(12, b"k1"), event(12, b"k2")
+    bench.receive(address, WatchCreated(create.watch, 12))
+    bench.receive(address, events(create.watch, 12, *whole))
+    assert sink.batches == [(whole, 12)]
+
+
 def test_progress_moves_the_resume_point_unseen() -> None:
     bench, sink, number = standing(A, B)
     bench.receive(A, WatchProgress((number,), 50))
