@@ -108,7 +108,7 @@ class Replica:
         if self._consensus.serves or len(self._consensus.committed) < _BEHIND_ENTRIES:
             return False
         store = self.applying.store
-        if store.tidy(_TIDY_ITEMS * 10):
+        if self._free(_TIDY_ITEMS * 10):
             return True
         is_over = store.footprint.held_bytes > self._settings.memory.exhausted_bytes
         return is_over and self._packing.hurry(store)
@@ -172,8 +172,13 @@ class Replica:
         store.footprint.follow()
         new = max(store.footprint.changes - self._changes, 0)
         self._changes = store.footprint.changes
+        self._more_to_tidy = self._free(_TIDY_ITEMS + 2 * new)
+
+    def _free(self, items: int) -> bool:
+        """Free a slice of the store's garbage; return whether there is more."""
+        store = self.applying.store
         with store.meter.pausing(self.applying.pause):  # an index may follow a large delete
-            self._more_to_tidy = store.tidy(_TIDY_ITEMS + 2 * new)
+            return store.tidy(items)
 
     def on_snapshot_saved(self, saved: SnapshotSaved) -> None:
         """Handle the storage's answer about a snapshot of this node."""

@@ -110,3 +110,7 @@ def test_a_first_member_that_moves_before_the_cluster_exists_is_found() -> None:
 def test_a_log_that_is_exchanged_on_a_slow_disk_is_found_by_its_mark() -> None:
     """The simulated crash also took the mark back, which no member can notice."""
     assert run_seed(7301947, sick=True).failure == ""
+
+
+def test_a_member_that_frees_memory_while_it_catches_up_answers_heartbeats() -> None:
+    assert run_seed(10009449).failure == ""
