@@ -1,6 +1,6 @@
 """Members and workers of this version and of 0.3.0 in one cluster: up, and back.
 
-At each stage a member falls so far behind that it needs the leader's snapshot. Then jobs run, and
+At most stages a member falls so far behind that it needs the leader's snapshot. Then jobs run, and
 all members must have the same hash, and snapshot files of the right format.
 """
 

@@ -1,7 +1,8 @@
 """Sends collected writes to the log if this node is the leader, else to the leader.
 
 If there is no leader, the frame is rejected at once, to the client or to the forwarding peer. A
-rejected frame had no effect, so the client can send it again with the same numbers.
+rejected frame had no effect, so the client can send it again with the same numbers. Only a forward
+to an earlier process of this member has an unknown outcome, and is rejected with LOST_ANSWER.
 """
 
 from sys import maxsize
