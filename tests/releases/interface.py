@@ -25,6 +25,7 @@ import click
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("coord", "recipes", "transport", "workers")
 OPTIONAL = (
+    "amqp",
     "asgiref",
     "celery",
     "django",
