@@ -98,8 +98,11 @@ class OpenPartFile:
     def read_raw(self, offset: int, size_bytes: int) -> bytes:
         """Return checked bytes for a peer, which would otherwise refuse damage again and again."""
         stop = min(offset + size_bytes, self.size_bytes)
-        self.verify(offset, stop)
-        return self._file.read(offset, stop - offset)
+        try:
+            self.verify(offset, stop)
+            return self._file.read(offset, stop - offset)
+        except OSError as error:
+            raise Corruption(f"{part_name(self._id)}: cannot be read: {error.strerror}") from error
 
 
 def verify_files(files: Mapping[int, OpenPartFile]) -> None:
