@@ -60,6 +60,7 @@ from coord.workers.worker.settlement import (
     result_pages_prefix,
     settlement_result,
     size_bytes,
+    spawned_bytes,
     split_oversized,
     storable,
     with_signals,
@@ -266,7 +267,7 @@ class Committer:
                 await self._draft(entry, entry.verdict.pages)
             contested = _contest(entry, uniques)
             step = await self._step(entry, now_unix_ms)
-            size += size_bytes(step)
+            size += size_bytes(step) + spawned_bytes(entry.verdict)
             # Only the next transaction can see which keys a later stage has got by this one.
             if (steps or rows) and (size > BATCH_BYTES_MAX or (contested and entry.held.job.feeds)):
                 self._entries[:0] = singles[at:]

@@ -13,6 +13,7 @@ from coord.workers.jobs.bulk_transitions import ROW_VALUE_BYTES_MAX, can_end_man
 from coord.workers.jobs.durable import FlowKeys, signal_name
 from coord.workers.jobs.job import Job, decode_ending, decode_job, encode_record
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Move,
@@ -158,6 +159,12 @@ def size_bytes(settlement: Txn) -> int:
         elif type(step) is Txn and not step.failure:
             size += size_bytes(step) - _KEYS_BYTES
     return size
+
+
+def spawned_bytes(verdict: Verdict) -> int:
+    """Return what the spawns of a verdict add to `size_bytes`; each is in two branches."""
+    spawned = verdict.spawned if isinstance(verdict, End) else ()
+    return 2 * sum(len(each.value) + SPAWN_KEYS_BYTES for each in spawned)
 
 
 def _fitting(

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from coord.errors import ErrorCode, error_from
-from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import REQUEST_BYTES_MAX, VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnReply
 from coord.recipes.parts.claims import Claimer
@@ -301,3 +301,24 @@ async def test_rows_that_fail_in_bulk_learn_why_and_hold_no_others_back(store: J
     assert (await store.client.get(AT.ready, prefix=True)).count == 1
     for held in others:
         assert (await ending_of(store, held.id)).token == held.token
+
+
+@in_loop
+async def test_large_spawns_of_two_jobs_are_not_sent_in_one_request(store, monkeypatch) -> None:
+    jobs = [await claimed(store, Job("f")) for _ in range(2)]
+    spawned = (Spawned("large", 0, encode_job(Job("f", {"text": "x" * 450_000}))),)
+    owner, sizes, txn = Owner(), [], store.client.txn
+
+    async def measured(*args):
+        sizes.append(len(msgspec.msgpack.encode(args)))
+        return await txn(*args)
+
+    monkeypatch.setattr(store.client, "txn", measured)
+    async with store.client.session() as session, asyncio.TaskGroup() as group:
+        committer = Committer(store.client, session, PLACES, "w", WallTimer(), owner)
+        committer.open(group)
+        for held in jobs:
+            committer.settle(held, done(held, spawned=spawned))
+        await committer.wait_idle()
+    assert owner.settlements == [Settled.DONE] * 2
+    assert max(sizes) <= REQUEST_BYTES_MAX
