@@ -29,7 +29,7 @@ from coord.workers.jobs.transitions import unchanged_since
 FRESH_MS = 1_000  # for so long, quotas and their usage are trusted
 _DENIED_MS = 60_000  # a user who may not read the quotas asks again after this time
 _ROOM_PARTS = 16  # one of them may be taken without measuring again
-_DUTY_PARTS = 10  # a slow measurement is trusted for so many times its duration
+DUTY_PARTS = 10  # a slow measurement is trusted for so many times its duration
 _NESTED_OPS_MAX = 64  # beside a larger transaction, a read is cheaper than sending it twice
 _ITEM_BYTES = 21  # the end of a job's key
 _PAUSE_MS_MIN = 20
@@ -202,7 +202,7 @@ class QuotaGuard:
 
 def trusted_until(began_ms: int, ended_ms: int) -> int:
     """Return when a measurement of the usage is to be repeated."""
-    return began_ms + max(FRESH_MS, _DUTY_PARTS * (ended_ms - began_ms))
+    return began_ms + max(FRESH_MS, DUTY_PARTS * (ended_ms - began_ms))
 
 
 def _by_quota(demands: Sequence[_Demand | None], quotas: dict[str, Quota]) -> dict[str, Usage]:

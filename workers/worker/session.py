@@ -74,6 +74,7 @@ from coord.workers.worker.isolation import spared
 from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
+from coord.workers.worker.runaway_guard import RunawayGuard
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.start_reports import StartReports
@@ -136,7 +137,9 @@ class WorkerSession:
         )
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._starts = StartReports(client, places)
-        self._recorder = Recorder(JobStore(client, places, timer), pool, self._spawn)
+        store = JobStore(client, places, timer)
+        self._recorder = Recorder(store, pool, self._spawn)
+        self._runaways = RunawayGuard(store)
         self._cancels = CancelRequests(client, places)
         self._stops = PipelineStops(
             client, places, self._held.values(), self._queue_all, self._abort
@@ -245,6 +248,7 @@ class WorkerSession:
         yield self._permits.run()
         yield self._subscriptions.run()
         yield self._starts.send()
+        yield self._runaways.run()
         yield self._gatherer.run()
         yield self._fail_when_lost()
         yield self._elections.run_for_steward()
@@ -437,6 +441,8 @@ class WorkerSession:
         for held, outcome in answers:
             if isinstance(outcome, Finished):
                 finished.append(held)
+                if outcome.spawned:
+                    self._runaways.add(held, outcome.spawned)
                 self._settle(held, judge(held, outcome, self._name, now_unix_ms, self._draw))
             elif isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
                 self._refuse_misfit(held, outcome)
