@@ -157,14 +157,23 @@ class Catalog:
         is_checked = bool(self.checks and self.app and self.app.find(name))
         return Call(name, dict(args), options, checked=is_checked, codecs=self.codecs(name))
 
+    def check_params(self, params: Mapping[str, object]) -> None:
+        """Warn of the parameters of a run in which parsing has rounded a number."""
+        for name, value in params.items():
+            if numbers := self._rounded_in(value):
+                self.warnings.add(
+                    f"parameter {name!r}: {rounding_warning(self._rounded[min(numbers)])}"
+                )
+
+    def _rounded_in(self, parsed: object) -> set[float]:
+        floats = (each for each in leaves(parsed) if type(each) is float)
+        return self._rounded.keys() & floats if self._rounded else set()
+
     def _check_digits(
         self, name: str, found: _Declaration | None, arg: str, parsed: object, plain: object
     ) -> None:
         """Refuse an argument if parsing has rounded a Decimal in it; warn of any other number."""
-        if not self._rounded:
-            return
-        numbers = self._rounded.keys() & (each for each in leaves(parsed) if type(each) is float)
-        if not numbers:
+        if not (numbers := self._rounded_in(parsed)):
             return
         if found and self.checks and (lost := numbers & found.signature.decimals(arg, plain)):
             raise BadArguments(

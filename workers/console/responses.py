@@ -15,6 +15,7 @@ from starlette.routing import Route
 from coord.aliases import from_data
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.app.rounding import rounding_warning
 from coord.workers.console.console import console_of
 from coord.workers.errors import (
     DuplicateJob,
@@ -120,6 +121,12 @@ async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
 def body_text(request: Request) -> str:
     """Return the body that `decode_body` has read; "" if there is none."""
     return getattr(request.state, "body", b"").decode(errors="replace")
+
+
+def rounding_warnings(request: Request) -> list[str]:
+    """Return a warning if parsing the body of a request has rounded a number."""
+    warning = rounding_warning(body_text(request))
+    return [warning] if warning else []
 
 
 async def catalog_of(request: Request) -> Catalog:

@@ -122,6 +122,7 @@ def with_settings(
     """
     own = {each: settings[each] for each in _OWN if each in settings}
     if "params" in own:
+        catalog.check_params(own["params"])
         own["params"] = stored_params(catalog.app_codecs, own["params"], (old or _BLANK).params)
     made = replace(old or _BLANK, name=name, rule=_rule(old, settings), **own)
     if "hard_cancel" not in own and (made.overlap is not Overlap.CANCEL_OLD or "job" in settings):

@@ -6,6 +6,7 @@ import click
 
 from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_options import guess, split_pairs
+from coord.workers.app.rounding import rounding_warning
 from coord.workers.codecs.params import readable_params
 
 param_option = click.option(
@@ -29,4 +30,6 @@ def parse_params(pairs: Sequence[str], defaults: Mapping[str, object]) -> dict[s
         value = guess(text)
         stays_text = isinstance(defaults.get(name), str) and not isinstance(value, str)
         params[name] = text if stays_text else value
+        if not isinstance(params[name], str) and (warning := rounding_warning(text)):
+            click.echo(f"coord: parameter {name!r}: {warning}", err=True)
     return params

@@ -125,6 +125,7 @@ class Said:
         if "pipeline" in given:
             given["pipeline"] = find_pipeline(given["pipeline"], catalog)
         if "params" in given:
+            catalog.add_source("\n".join(given["params"]))
             given["params"] = _params(given["params"], before.get("params", {}))
         given |= option_changes({name: given.pop(name, None) for name in ("order_key", "on_dead")})
         settings = checked_settings(_with_days(given, before.get("exclude", ())))

@@ -7,11 +7,10 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import Refused
-from coord.workers.app.rounding import rounding_warning
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import sealer
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.responses import body_text, post, read_body
+from coord.workers.console.responses import post, read_body, rounding_warnings
 from coord.workers.console.step_attempts import read_attempts
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore, FlowView
@@ -104,7 +103,7 @@ async def send_signal(
         by=by,
         idempotency_key=body.idempotency_key,
     )
-    warnings = (signal_warning(found, body.signal), rounding_warning(body_text(request)))
+    warnings = (signal_warning(found, body.signal), *rounding_warnings(request))
     return StoredSignal(is_awaited(found, body.signal), list(filter(None, warnings)))
 
 
@@ -128,8 +127,8 @@ async def answer(request: Request) -> dict[str, Any]:
     job, flows = request.path_params["id"], _flows(console, await _codecs_for(request, body))
     await _check_unchanged(request, body.last_change)
     step = await flows.answer(job, body.step, body.value, by=console.user)
-    warning = rounding_warning(body_text(request))
-    return {"step": step} | ({"warnings": [warning]} if warning else {})
+    warnings = rounding_warnings(request)
+    return {"step": step} | ({"warnings": warnings} if warnings else {})
 
 
 async def resolve(request: Request) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from starlette.routing import Route
 from coord.errors import Refused
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.days import date_of, days_from
-from coord.workers.console.responses import get, int_parameter, post, read_body
+from coord.workers.console.responses import get, int_parameter, post, read_body, rounding_warnings
 from coord.workers.console.run_grid import read_grid
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
@@ -76,7 +76,12 @@ async def start_backfill(request: Request) -> dict[str, Any]:
             revision=body.revision,
         )
     text = ", ".join(due_lines(dues))
-    return {"name": name, "dues": [due.isoformat() for due in dues], "text": text}
+    return {
+        "name": name,
+        "dues": [due.isoformat() for due in dues],
+        "text": text,
+        "warnings": rounding_warnings(request),
+    }
 
 
 async def pause_backfill(request: Request) -> dict[str, Any]:

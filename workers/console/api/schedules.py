@@ -17,7 +17,7 @@ from coord.workers.app.catalog import Catalog
 from coord.workers.app.shapes import shape_of
 from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.days import due_days, month_of
-from coord.workers.console.responses import catalog_of, get, post, read_body
+from coord.workers.console.responses import catalog_of, get, post, read_body, rounding_warnings
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
@@ -235,7 +235,7 @@ async def run(request: Request) -> dict[str, Any]:
     job_id = await schedules_with_app(request).run(
         name, overlap=body.overlap, due=body.due, params=body.params, revision=body.revision
     )
-    return {"name": name, "job": str(job_id)}
+    return {"name": name, "job": str(job_id), "warnings": rounding_warnings(request)}
 
 
 async def undo(request: Request) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from starlette.requests import Request
 from coord.workers.console.api.runs import PAGE_RUNS, RUNS_MAX
 from coord.workers.console.console import console_of
 from coord.workers.console.idempotency import IdempotencyKey, Receipts, write_once
+from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.v1.operation import Body, Done, JsonObject, Operation
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.names import check_name
@@ -46,9 +47,10 @@ class BackfillPlan(msgspec.Struct):
 
 
 class StartedBackfill(msgspec.Struct):
-    """The number of runs; with 0, no backfill was started."""
+    """The number of runs; with 0, no backfill was started. `warnings` are for people."""
 
     total: int
+    warnings: list[str]
 
 
 class BackfillProgress(msgspec.Struct):
@@ -95,11 +97,11 @@ async def start_backfill(
         )
 
     if not idempotency_key:
-        return StartedBackfill(await start(site.client))
+        return StartedBackfill(await start(site.client), rounding_warnings(request))
     place = keys.receipts + f"{check_name('schedule', name)}/".encode()
     receipts = Receipts.of(request, idempotency_key, body, place)
     receipt = await write_once(receipts, keys.backfill(name), start, _total)
-    return StartedBackfill(int(receipt.value) if receipt else 0)
+    return StartedBackfill(int(receipt.value) if receipt else 0, rounding_warnings(request))
 
 
 def _total(backfill: bytes) -> bytes:

@@ -96,6 +96,7 @@ async def start_pipeline(
     """Start a pipeline. Its jobs are checked, and get their declared options."""
     console = console_of(request)
     catalog = await catalog_of(request)
+    catalog.check_params(body.params or {})
     zone = find_zone(body.zone).key
     due = None if body.due is None else local_time(parse_time(body.due, zone), zone)
 

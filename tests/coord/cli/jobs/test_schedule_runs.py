@@ -46,3 +46,10 @@ def test_a_backfill_is_previewed_paused_and_cancelled(schedule: Schedules) -> No
 @pytest.mark.parametrize("options", [(), ("--pause", "--cancel"), ("--cancel", "--dry-run")])
 def test_unclear_requests_are_refused(schedule: Schedules, options: tuple[str, ...]) -> None:
     assert schedule("backfill", "n", *options).exit_code == 2
+
+
+@pytest.mark.parametrize("command", ["run", "set"])
+@pytest.mark.parametrize(("name", "warns"), [("rate", True), ("zip", False)])
+def test_a_rounded_parameter_is_warned_of(schedule, command, name, warns):
+    said = schedule(command, "n", "--param", f"{name}=1.00000000000000000001").stderr
+    assert ("is rounded to 1.0" in said) is warns

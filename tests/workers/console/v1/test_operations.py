@@ -384,10 +384,35 @@ def test_a_backfill_is_not_repeated_after_its_end(api):
     assert (runs["backfill"], [each["due"] for each in runs["runs"]]) == (None, dues)
 
 
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        (
+            "/pipelines",
+            {"pipeline": {"name": "p", "stages": [{"name": "s", "jobs": [{"name": "echo"}]}]}},
+        ),
+        ("/schedules/{}/backfill", {"first": "2026-01-01", "last": "2026-01-01"}),
+        ("/../schedules/{}/backfill", {"first": "2026-01-01", "last": "2026-01-01"}),
+        ("/../schedules/{}/run", {}),
+    ],
+)
+def test_a_rounded_parameter_is_warned_of(api, queue, path, body):
+    yearly = {"type": "cron", "line": "0 3 1 1 *"}
+    schedule = {"job": "total", "queue": queue, "rule": yearly, "params": {"rate": 0.5}}
+    api(f"/../schedules/{queue}/set", schedule)
+    text = json.dumps(body | {"params": {"rate": 1.5}}).replace("1.5", "1.50000000000000000001")
+    headers = api.headers() | {"content-type": "application/json"}
+    reply = api.http.post(api.urls[0] + path.format(queue), content=text, headers=headers)
+    assert "is rounded to 1.5" in " ".join(reply.raise_for_status().json()["warnings"])
+    if path == "/pipelines":  # other tests list the running ones
+        assert api(f"{path}/{reply.json()['id']}?wait=50")["state"] == "done"
+
+
 def test_a_backfill_is_paused_resumed_and_cancelled(api, queue):
     path, yearly = f"/schedules/{queue}", {"type": "cron", "line": "0 3 1 1 *"}
     api(f"/..{path}/set", {"job": "total", "queue": queue, "rule": yearly})
-    assert api(f"{path}/backfill", {"first": "2024-01-01", "last": "2026-01-01"}) == {"total": 3}
+    started = api(f"{path}/backfill", {"first": "2024-01-01", "last": "2026-01-01"})
+    assert started == {"total": 3, "warnings": []}
     for action, paused in (("pause", True), ("resume", False)):
         api(f"{path}/backfill/{action}", {})
         assert api(f"{path}/runs")["backfill"]["paused"] is paused
