@@ -19,7 +19,7 @@ class Pacing:
         self._round_trip_ms += (round_trip_ms - self._round_trip_ms) * _GAIN
 
     def late_ms(self, attempts: int) -> float:
-        """Return how long to wait for attempt number `attempts` (from 0) before the next one."""
+        """Return how long to wait for an answer after `attempts` attempts have timed out."""
         usual_ms = max(self._settings.attempt_ms, _LATE_FACTOR * self._round_trip_ms)
         most_ms = max(_LATE_MS_MAX, self._settings.attempt_ms)
         return min(usual_ms * float(1 << min(attempts, 6)), most_ms)

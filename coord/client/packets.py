@@ -22,6 +22,7 @@ class Packet:
         last_address: address of the last attempt.
         step_at_ms: when the current attempt counts as late, or the next one is due.
         attempts: number of attempts.
+        timeouts: how many of them were late. Only these suggest that an answer needs more time.
         open_attempts: unfinished attempts by address, which may still take effect.
         unsure: an attempt ended without an answer, so it may have taken effect.
         refusal: code and detail of the last rejection.
@@ -37,6 +38,7 @@ class Packet:
         "sent_ms",
         "soonest_ms",
         "step_at_ms",
+        "timeouts",
         "unsure",
         "waiters",
     )
@@ -49,7 +51,7 @@ class Packet:
         self.last_address = ""
         self.sent_ms = 0.0
         self.step_at_ms = 0.0
-        self.attempts = 0
+        self.attempts = self.timeouts = 0
         self.open_attempts: dict[str, int] = {}
         self.unsure = False
         self.refusal: tuple[int, str] | None = None
@@ -167,7 +169,7 @@ class WritePacket(Packet):
         )
         part.last_address = self.last_address
         part.step_at_ms = self.step_at_ms
-        part.attempts = self.attempts
+        part.attempts, part.timeouts = self.attempts, self.timeouts
         part.unsure = self.maybe_done
         part.use_reserve = self.use_reserve
         part.refusal = self.refusal

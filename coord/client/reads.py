@@ -118,7 +118,7 @@ class ReadLane:
             address = self._routes.for_reads(now_ms, avoid=packet.last_address)
         ready = address and self._routes.is_ready(address)
         if ready and self._wire.send(address, packet.encoded):
-            packet.sent(address, now_ms, now_ms + self._pacing.late_ms(packet.attempts))
+            packet.sent(address, now_ms, now_ms + self._pacing.late_ms(packet.timeouts))
             return
         packet.last_address = address
         packet.step_at_ms = now_ms + self._settings.retry_ms
@@ -247,6 +247,7 @@ class ReadLane:
             if not packet.pinned:
                 self._routes.failed_read(packet.address, now_ms)
             packet.address = ""
+            packet.timeouts += 1
 
     def close(self) -> None:
         """End everything."""

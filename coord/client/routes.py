@@ -303,7 +303,8 @@ class Routes:
         if self._is_leaderless(0, now_ms):
             count = len({endpoint.node for endpoint in ready})
             verb = "answers" if count == 1 else "answer"
-            return ErrorCode.NO_LEADER, f"{count} of {self._member_count} members {verb}"
+            total = max(self._member_count, count)  # a member that has just started may list few
+            return ErrorCode.NO_LEADER, f"{count} of {total} members {verb}"
         if leads := self._leader_out_of_reach(address):
             return ErrorCode.TIMED_OUT, leads
         if refusal is None and not ready:

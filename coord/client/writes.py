@@ -168,7 +168,9 @@ class WriteLane:
         """Send a packet, if possible not to the same node as before, and plan the next attempt."""
         address = self._routes.for_writes(now_ms, avoid=packet.last_address)
         if address and self._wire.send(address, packet.encoded):
-            packet.sent(address, now_ms, now_ms + self._pacing.late_ms(packet.attempts))
+            # A registration has no deadline, and all writes wait for it, also new ones.
+            timeouts = min(packet.timeouts, 1) if packet is self._opening else packet.timeouts
+            packet.sent(address, now_ms, now_ms + self._pacing.late_ms(timeouts))
             return
         packet.last_address = address
         packet.step_at_ms = now_ms + self._settings.retry_ms
@@ -330,6 +332,7 @@ class WriteLane:
         if packet.address:
             self._routes.shun(packet.address, now_ms + self._settings.attempt_ms)
             packet.address = ""
+            packet.timeouts += 1
 
     def _is_wanted(self, packet: WritePacket) -> bool:
         """Whether to continue: a writer is registered only while writes are waiting."""

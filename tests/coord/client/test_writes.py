@@ -260,7 +260,34 @@ def test_a_registration_refused_before_leaves_no_copy_behind() -> None:
     bench.write(Put(b"k"))
     ((first, opening),) = bench.writes()
     bench.receive(first, refusal(opening, ErrorCode.NO_LEADER))
-    bench.pass_ms(2_000)
-    ((second, repeated), *_) = bench.writes()
+    second, repeated = sent_within(bench, 2_000)
     bench.acknowledge(second, repeated, WriterReply(600_000))
     assert bench.core.writes.may_close_writer
+
+
+def sent_within(bench, wait_ms):
+    for _ in range(int(wait_ms / 20)):
+        if sent := bench.writes():
+            return sent[0]
+        bench.pass_ms(20)
+    pytest.fail(f"nothing was sent within {wait_ms} ms")
+
+
+def test_refusals_do_not_lengthen_the_wait_for_an_answer() -> None:
+    bench = writing(A, B)
+    bench.write(Put(b"k"), timeout_ms=60_000)
+    for _ in range(5):
+        address, frame = sent_within(bench, 2_000)
+        bench.receive(address, refusal(frame, ErrorCode.NO_LEADER))
+    sent_within(bench, 2_000)
+    assert sent_within(bench, 1.2 * bench.settings.attempt_ms)[1] == frame
+    bench.pass_ms(1.8 * bench.settings.attempt_ms)
+    assert not bench.writes(), "a timeout does lengthen it"
+
+
+def test_a_registration_that_is_lost_again_and_again_holds_no_write_up_for_long() -> None:
+    bench = Bench(A, B)
+    bench.ready(A, B)
+    for _ in range(6):
+        bench.write(Put(b"k"))
+        assert sent_within(bench, 2.2 * bench.settings.attempt_ms)[1].ops == (OpenWriter(),)
