@@ -97,6 +97,7 @@ class HeldWatch:
         address: address of its node.
         step_at_ms: when to create it (again), or to check whether the node has confirmed it.
         attempts: number of consecutive failures.
+        timeouts: how many of them were for lack of an answer.
         pieces: events of an incomplete revision, with their receipts.
         wanted: progress was requested, of at least this revision; 0 if not.
     """
@@ -112,6 +113,7 @@ class HeldWatch:
     pieces: list[Event] = attrs.field(factory=list)
     receipts: list[Receipt] = attrs.field(factory=list)
     wanted: int = 0
+    timeouts: int = 0
 
 
 class WatchTable:
@@ -207,7 +209,7 @@ class WatchTable:
         if held is not None:
             self._meters[address].confirmed = frame.watch
             self._unconfirmed.pop(frame.watch, None)
-            held.attempts = 0
+            held.attempts = held.timeouts = 0
             held.last_address = ""
             # Fix what "from now on" means, so that a reconnect skips nothing.
             if held.next_revision == 0:
@@ -218,7 +220,9 @@ class WatchTable:
         """Deliver events to their watches."""
         meter = self._meters.get(address) or Meter(address)
         concerned = [self._at(address, number) for number in frame.watches]
-        receivers = [held for held in concerned if held is not None]
+        # A full queue may have cost a watch its confirmation, which tells what "from now on" means.
+        # It is created again, and has no events until then.
+        receivers = [held for held in concerned if held is not None and held.next_revision]
         receipt = Receipt(meter, size_bytes, max(len(receivers), 1))
         meter.open_receipts += 1
         if not receivers:
@@ -310,6 +314,7 @@ class WatchTable:
         late = self._late(now_ms)
         for held in late:
             held.attempts += 1
+            held.timeouts += 1
             self._routes.shun(held.address, now_ms + self._settings.attempt_ms)
             self._displace(held)
             self._wire.send(held.address, client_frames.encode(WatchCancel(held.number)))
@@ -408,7 +413,7 @@ class WatchTable:
             return
         held.number = self._number
         held.address = address
-        held.step_at_ms = now_ms + self._pacing.late_ms(held.attempts)
+        held.step_at_ms = now_ms + self._pacing.late_ms(held.timeouts)
         self._held[held.number] = self._unconfirmed[held.number] = held
         self._meters.setdefault(address, Meter(address))
 

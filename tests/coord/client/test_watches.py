@@ -411,3 +411,17 @@ def test_requested_progress_is_delivered_once_when_it_is_far_enough() -> None:
     bench.core.watches.request_progress(held, 0)
     bench.receive(A, WatchProgress((held.number,), 13))
     assert sink.batches == [((), 12), ((), 13)]
+
+
+def test_a_watch_whose_confirmation_is_lost_has_all_events_after_the_start_it_reports() -> None:
+    bench = Bench(A, B)
+    bench.ready(A, B)
+    sink = bench.watch(WISH)
+    ((address, create),) = bench.watch_creates()
+    bench.receive(address, events(create.watch, 46, event(46)))
+    bench.pass_ms(bench.settings.attempt_ms + 50)
+    ((behind, again),) = bench.watch_creates()
+    assert again.start_revision == 0
+    bench.receive(behind, WatchCreated(again.watch, 44))
+    bench.receive(behind, events(again.watch, 46, event(45), event(46)))
+    assert (sink.created, sink.events) == ([44], [event(45), event(46)])
