@@ -33,7 +33,7 @@ _HURRIED_SLICES = 4  # per iteration
 _HURRIED_BYTES = 512 * 1024  # or fewer large ones, behind which requests would wait
 _PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
 _COPY_BYTES_MAX = 128 * 1024 * 1024  # by one snapshot, to empty part files
-_UNSAVED_BYTES = 32 * 1024 * 1024  # of packed keys in memory are worth a snapshot,
+_UNSAVED_BYTES = 16 * 1024 * 1024  # of packed keys in memory are worth a snapshot,
 _UNSAVED_KEY_BYTES = 100  # if that is so much for each unpacked key, all of which it has to visit
 _FREED_SHARE = 4  # a snapshot is due if it would free one such part of the space
 
