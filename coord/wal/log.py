@@ -36,6 +36,8 @@ class LogSettings:
     # Zero bytes written in advance, so that a sync need not change the file length.
     fill_bytes: int = 1 * limits.MIB
     reserve_bytes: int = limits.DISK_RESERVE_BYTES
+    # None follow a record of this size: writing its space twice costs more than that saves.
+    large_record_bytes: int = 128 * limits.KIB
 
 
 @attrs.define
@@ -251,7 +253,7 @@ class Log:
         filled = segment.filled
         if end > filled:
             step = self._settings.fill_bytes
-            filled = -(-end // step) * step
+            filled = -(-end // step) * step if size < self._settings.large_record_bytes else end
             buffers = [*buffers, self._zeros[: filled - end]]
         segment.file.write_durable(segment.end, buffers)
         segment.last_record, segment.end, segment.filled = segment.end, end, filled

@@ -32,7 +32,9 @@ from coord.wal.wal import Wal
 Later = Callable[[Callable[[], None]], None]
 """Asks the simulator to call the given step after a delay."""
 
-SMALL_FILES = LogSettings(segment_bytes=64 * 1024, fill_bytes=4096, reserve_bytes=16 * 1024)
+SMALL_FILES = LogSettings(
+    segment_bytes=64 * 1024, fill_bytes=4096, reserve_bytes=16 * 1024, large_record_bytes=512
+)
 """File sizes with which segments are often rotated and removed in short runs."""
 
 

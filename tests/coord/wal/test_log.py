@@ -256,3 +256,14 @@ def test_the_first_record_after_the_head_is_where_the_header_says() -> None:
     data = disk.peek(segment_name(1))
     assert data[:8] == b"coordlog"
     assert data[HEAD_BYTES + 16 : HEAD_BYTES + 24] == (1).to_bytes(8, "little")
+
+
+def test_the_space_of_large_records_is_not_filled_in_advance() -> None:
+    disk = SimulatedDisk()
+    wal = opened(disk)
+    wal.log.append([write(1, entry(1, size_bytes=600), term=1)])
+    assert len(disk.peek(segment_name(1))) == wal.log.end.offset
+    wal.log.append([write(2, entry(2, size_bytes=10))])
+    assert len(disk.peek(segment_name(1))) == 2 * TINY_FILES.fill_bytes
+    wal.close()
+    assert len(reopen(disk).entries) == 2

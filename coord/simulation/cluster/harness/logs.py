@@ -13,7 +13,9 @@ from coord.wal.wal import Wal
 from coord.wal.watermark import WATERMARK_NAME, decode_watermark, encode_watermark
 
 OWNER = Identity(ClusterId(11), NodeId(22))
-TINY_FILES = LogSettings(segment_bytes=2048, fill_bytes=512, reserve_bytes=1024)
+TINY_FILES = LogSettings(
+    segment_bytes=2048, fill_bytes=512, reserve_bytes=1024, large_record_bytes=400
+)
 
 
 def entry(index: int, term: int = 1, size_bytes: int = 20) -> Entry:
