@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from coord.errors import CoordError, ErrorCode, ProtocolError
+from coord.errors import ERROR_TEXT, CoordError, ErrorCode, ProtocolError
 from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.codec import Codec, client_frames, node_frames
@@ -188,8 +188,8 @@ def _explain_read(raw: memoryview) -> ReadOp | ErrorReply:
 def refusal_of(error: CoordError) -> ErrorReply:
     """Return the reply for an error with a code."""
     assert error.code is not None
-    _, _, detail = str(error).partition(": ")
-    return ErrorReply(int(error.code), detail or str(error))
+    detail = str(error).removeprefix(ERROR_TEXT[error.code]).removeprefix(": ")
+    return ErrorReply(int(error.code), detail)
 
 
 def rejection(code: ErrorCode, detail: str) -> bytes:

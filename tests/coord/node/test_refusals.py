@@ -2,7 +2,8 @@
 
 import pytest
 
-from coord.errors import ErrorCode
+from coord.errors import ErrorCode, error_from
+from coord.node.refusals import refusal_of
 from coord.protocol.frames import ReadReply, WriteFrame, WriteReply
 from coord.protocol.requests import ErrorReply, LeaseGrant, LeaseGrantReply
 from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
@@ -35,3 +36,8 @@ def test_a_read_whose_inside_cannot_be_read_at_all_is_refused(op: bytes) -> None
     (reply,) = LoneNode().send(b"\x94\x03\x07\xc2\x91" + op)
     assert isinstance(reply, ReadReply)
     assert _is_malformed(reply.replies[0])
+
+
+@pytest.mark.parametrize("detail", ["", "1; compacted up to 205", "key: why"])
+def test_a_refusal_does_not_repeat_the_text_of_its_code(detail: str) -> None:
+    assert refusal_of(error_from(ErrorCode.COMPACTED, detail)).detail == detail
