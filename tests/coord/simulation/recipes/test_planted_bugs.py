@@ -33,6 +33,7 @@ from coord.recipes.parts.listing import Listing
 from coord.recipes.progress import Reporter
 from coord.recipes.queue import Claimed, Queue
 from coord.recipes.registry import Instance
+from coord.simulation.recipes import holders
 from coord.simulation.recipes.campaign import parts_named, run_seed
 
 
@@ -82,9 +83,9 @@ def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
     assert "sem: " in _first_failure("sem", 10)
 
 
-@pytest.mark.parametrize(("part", "first"), [("lock", 246), ("rw", 20)])
+@pytest.mark.parametrize("part", ["lock", "rw"])
 def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
-    part: str, first: int, monkeypatch: pytest.MonkeyPatch
+    part: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def forget(self: Holds, session: KeptLease, key: bytes, share: Any) -> None:
         """Forget who uses a place while others are still on their way out of it."""
@@ -92,7 +93,9 @@ def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
             self._shares(session).pop(key, None)
 
     monkeypatch.setattr(Holds, "_forget", forget)
-    assert "but it ended at" in _first_failure(part, 30, first)
+    # With the usual mix of waits, hundreds of seeds can pass before one shows it.
+    monkeypatch.setattr(holders, "_take", holders._take_impatiently)
+    assert "but it ended at" in _first_failure(part, 100)
 
 
 def test_locks_taken_together_in_any_order_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
