@@ -65,18 +65,11 @@ async def read_views(
     return tuple(filter(None, await with_each(list(quotas), view)))
 
 
-async def views_over(
-    client: KeyStore, places: KeyLayout, queues: Collection[str]
-) -> tuple[QuotaView, ...]:
-    """Return the quotas that count the jobs of these queues, with their usage."""
-    quotas, _ = await read_quotas(client, places)
-    over = {name: quotas[name] for queue in sorted(queues) for name in quotas_over(queue, quotas)}
-    return await read_views(client, places, over)
-
-
 async def refuse_if_full(client: KeyStore, places: KeyLayout, queues: Collection[str]) -> None:
     """Raise QuotaExceeded if a quota over one of these queues is full."""
-    for view in await views_over(client, places, queues):
+    quotas, _ = await read_quotas(client, places)
+    over = {name: quotas[name] for queue in sorted(queues) for name in quotas_over(queue, quotas)}
+    for view in await read_views(client, places, over):
         if view.is_full:
             raise QuotaExceeded(view.name, view.quota)
 

@@ -9,6 +9,7 @@ from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queues import PAUSE
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
 from coord.workers.overview.relays import relay_findings
@@ -120,9 +121,10 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
             yield warning(about, text)
         waits += f", the first was enqueued {span_text(oldest_ms)} ago"
     if view.shut:
-        say = warning if ready or parked else note
+        severity = Severity.WARNING if ready or parked else Severity.NOTE
         counts = f"{_jobs(ready)} ready" + (f", {parked} parked" if parked else "")
-        yield say(about, f"is closed by {', '.join(sorted(view.shut))}; {counts}")
+        text = f"is closed by {', '.join(sorted(view.shut))}; {counts}"
+        yield Finding(severity, about, text, view.shut.get(PAUSE.decode(), ""))
     elif parked and not (ready or queue.served_by):
         yield error(about, f"{_jobs(parked)} parked, and no living worker runs this queue")
     elif ready and not queue.served_by:
