@@ -16,6 +16,7 @@ from coord.workers.jobs.quota import (
     check_quota_name,
     parse_size,
 )
+from coord.workers.jobs.quota_usage import read_quotas
 from coord.workers.jobs.store import JobStore
 from coord.workers.quotas.store import QuotaStore
 
@@ -61,7 +62,10 @@ async def set_(
     if check_quota_name(name) != SPACE:
         queue = name.removeprefix(QUEUE_PREFIX)
         warn_unknown("queue", queue, await known_queues(store, queue), only_known=only_known)
+    before = (await read_quotas(store.client, store.places))[0].get(name, Quota())
     await _quotas(store).set(name, wanted)
+    if (before.max_jobs and not wanted.max_jobs) or (before.max_bytes and not wanted.max_bytes):
+        click.echo(f"coord: {name} allowed {before}; now its only maximum is {wanted}", err=True)
     _print([view for view in await _quotas(store).list() if view.name == name], form)
 
 

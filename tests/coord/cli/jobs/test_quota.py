@@ -58,3 +58,9 @@ def test_a_file_adds_and_removes_quotas(coord_command: JobCommands, tmp_path: Pa
     file.write_text("quotas:\n  queue.mail: {max_jobs: 7}\n")
     assert coord_command("apply", str(file), "--yes").exit_code == 0
     assert coord_command("quota", "list").stdout == "queue.mail: 0 of 7 jobs\n"
+
+
+def test_dropping_a_maximum_is_pointed_out(coord_command: JobCommands) -> None:
+    assert not coord_command("quota", "set", "space", "--max-bytes", "1MiB").stderr
+    assert "allowed 1 MiB" in coord_command("quota", "set", "space", "--max-jobs", "5").stderr
+    assert not coord_command("quota", "set", "space", "--max-jobs", "6").stderr
