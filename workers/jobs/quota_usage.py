@@ -7,7 +7,7 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
-from coord.protocol.requests import Range, RangeReply, SizeReply
+from coord.protocol.requests import Range, RangeReply, Reply, SizeReply
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.concurrently import with_each
@@ -81,7 +81,7 @@ async def measure(client: KeyStore, places: KeyLayout, name: str, quota: Quota) 
     steward's last report.
     """
     if name != SPACE:
-        return await _queue_usage(client, places, name.removeprefix(QUEUE_PREFIX), quota)
+        return await queue_usage(client, places, name.removeprefix(QUEUE_PREFIX), quota)
     every = await if_permitted(stored_queues(client, places))
     found = await read_report(client, places) if every is None else {}
     readable = await permitted_queues(client, places) if every is None else every
@@ -103,24 +103,41 @@ async def usage_by_queue(
 ) -> dict[str, Usage]:
     """Return what each of some queues takes of a quota."""
     names = sorted(queues)
-    found = await with_each(names, lambda queue: _queue_usage(client, places, queue, quota))
+    found = await with_each(names, lambda queue: queue_usage(client, places, queue, quota))
     return dict(zip(names, found, strict=True))
 
 
-async def _queue_usage(client: KeyStore, places: KeyLayout, queue: str, quota: Quota) -> Usage:
+async def queue_usage(
+    client: KeyStore, places: KeyLayout, queue: str, quota: Quota, *, with_pending: bool = True
+) -> Usage:
+    """Return what a queue takes of a quota.
+
+    Pending spawns are stored as delayed jobs, and most are duplicates that are about to be dropped.
+    Without them, the result is a lower bound, because their index does not separate the queues.
+    """
     at = places.queue(queue)
     reads = [
         Range(prefix, ops.prefix_end(prefix), count_only=True, size=quota.max_bytes > 0)
         for prefix in (at.later, at.parked, at.ready, at.held)
     ]
-    jobs = size_bytes = 0
-    for read, page in zip(reads, (await client.txn(success=reads)).replies, strict=True):
-        assert isinstance(page, RangeReply | SizeReply)
-        jobs += page.count
-        while isinstance(page, SizeReply):
-            size_bytes += page.size_bytes
-            if not page.next_key:
-                break
-            rest = msgspec.structs.replace(read, key=page.next_key)
-            (page,) = (await client.txn(success=[rest])).replies
+    if not with_pending:
+        reads.append(ops.get(places.spawns, prefix=True, count_only=True))
+    pages = (await client.txn(success=reads)).replies
+    later, *others = [await _range_usage(client, *each) for each in zip(reads, pages, strict=True)]
+    if not with_pending:
+        jobs = max(later.jobs - others.pop().jobs, 0)
+        later = Usage(jobs, later.size_bytes * jobs // max(later.jobs, 1))
+    return sum(others, later)
+
+
+async def _range_usage(client: KeyStore, read: Range, page: Reply) -> Usage:
+    """Return the usage of a range, given the first reply to its read."""
+    assert isinstance(page, RangeReply | SizeReply)
+    jobs, size_bytes = page.count, 0
+    while isinstance(page, SizeReply):
+        size_bytes += page.size_bytes
+        if not page.next_key:
+            break
+        rest = msgspec.structs.replace(read, key=page.next_key)
+        (page,) = (await client.txn(success=[rest])).replies
     return Usage(jobs, size_bytes)

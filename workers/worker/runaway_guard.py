@@ -6,7 +6,8 @@ which ends by itself, but not for recursion. A pause loses no job and repeats no
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import structlog
 
@@ -14,9 +15,9 @@ from coord.errors import MaybeDone, Unavailable
 from coord.workers.child_protocol import Spawned
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.queues import PAUSE
-from coord.workers.jobs.quota import QuotaView, quotas_over
+from coord.workers.jobs.quota import QuotaView, Usage, quotas_over
 from coord.workers.jobs.quota_guard import DUTY_PARTS, FRESH_MS
-from coord.workers.jobs.quota_usage import if_permitted, views_over
+from coord.workers.jobs.quota_usage import if_permitted, queue_usage, read_quotas
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.held_job import HeldJob
 
@@ -25,24 +26,38 @@ SHARE_MAX = 2  # of a quota; producers may fill it, and the jobs that they add n
 log = structlog.get_logger("workers")
 
 
+class _Kind(NamedTuple):
+    queue: str
+    function: str
+
+
 class RunawayGuard:
     """Learns which functions are recursive from the jobs that one worker runs."""
 
     def __init__(self, store: JobStore) -> None:
         self._store = store
-        self._spawns: defaultdict[str, set[str]] = defaultdict(set)
-        """The names of the functions that each function has spawned."""
-        self._unchecked: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
-        """The queues that have grown, by the queue and the function of the parents."""
+        self._spawns: defaultdict[_Kind, set[_Kind]] = defaultdict(set)
+        self._unchecked: set[_Kind] = set()
+        """Those that have spawned several jobs at once since the last check."""
         self._added = asyncio.Event()
 
     def add(self, parent: HeldJob, spawned: Sequence[Spawned]) -> None:
         """Note the jobs that a job has spawned."""
-        name = parent.job.name
-        self._spawns[name].update(job.name for each in spawned if (job := decode_job(each.value)))
-        if len(spawned) > 1 and _is_recursive(name, self._spawns):
-            self._unchecked[parent.id.queue, name].update(each.queue for each in spawned)
+        kind = _Kind(parent.id.queue, parent.job.name)
+        self._spawns[kind].update(
+            _Kind(each.queue, job.name) for each in spawned if (job := decode_job(each.value))
+        )
+        if len(spawned) > 1 and kind not in self._unchecked and kind in self._descendants(kind):
+            self._unchecked.add(kind)
             self._added.set()
+
+    def _descendants(self, kind: _Kind) -> set[_Kind]:
+        found: set[_Kind] = set()
+        frontier = self._spawns[kind]
+        while frontier:
+            found |= frontier
+            frontier = {child for each in frontier for child in self._spawns.get(each, ())} - found
+        return found
 
     async def run(self) -> None:
         """Measure the quotas that recursive jobs add to, until cancelled."""
@@ -50,7 +65,7 @@ class RunawayGuard:
         while True:
             await self._added.wait()
             self._added.clear()
-            unchecked, self._unchecked = self._unchecked, defaultdict(set)
+            unchecked, self._unchecked = sorted(self._unchecked), set()
             began_ms, pause_ms = timer.now_unix_ms(), FRESH_MS
             try:
                 if await if_permitted(self._check(unchecked)):
@@ -59,30 +74,34 @@ class RunawayGuard:
                 log.warning("cannot check spawned jobs against quotas", error=str(error))
             await timer.until(began_ms + pause_ms)
 
-    async def _check(self, grown: Mapping[tuple[str, str], Collection[str]]) -> bool:
-        """Pause the queues that have overrun a quota; return whether any quota applies."""
-        queues = {queue for some in grown.values() for queue in some}
-        views = await views_over(self._store.client, self._store.places, queues)
-        for view in (each for each in views if each.share > SHARE_MAX):
-            for (queue, name), targets in grown.items():
-                if any(quotas_over(each, {view.name: view.quota}) for each in targets):
-                    await self._pause(queue, name, view)
-        return bool(views)
+    async def _check(self, kinds: Sequence[_Kind]) -> bool:
+        """Pause the queues of those that have overrun a quota; return whether any quota applies."""
+        client, places = self._store.client, self._store.places
+        quotas, _ = await read_quotas(client, places)
+        measured: dict[tuple[str, str], Usage] = {}
+        for kind in kinds if quotas else ():
+            # Only the queues that it feeds: the backlog of others is no reason to stop it.
+            used: defaultdict[str, Usage] = defaultdict(Usage)
+            for queue in sorted({each.queue for each in self._descendants(kind)}):
+                for name in quotas_over(queue, quotas):
+                    if (queue, name) not in measured:
+                        measured[queue, name] = await queue_usage(
+                            client, places, queue, quotas[name], with_pending=False
+                        )
+                    used[name] += measured[queue, name]
+            for name, usage in used.items():
+                if usage.share_of(quotas[name]) > SHARE_MAX:
+                    await self._pause(
+                        kind, QuotaView(name, quotas[name], usage.jobs, usage.size_bytes)
+                    )
+        return bool(measured)
 
-    async def _pause(self, queue: str, name: str, view: QuotaView) -> None:
-        if not (await self._store.client.get(self._store.places.queue(queue).shut + PAUSE)).kvs:
+    async def _pause(self, kind: _Kind, view: QuotaView) -> None:
+        store = self._store
+        if not (await store.client.get(store.places.queue(kind.queue).shut + PAUSE)).kvs:
             reason = (
-                f"the recursive job {name} has overrun quota {view.name} ({view}); "
-                "raise the quota or purge jobs, then resume the queue"
+                f"the recursive job {kind.function} has overrun quota {view.name} ({view}); "
+                f"raise the quota, then: coord queue resume {kind.queue}"
             )
-            await self._store.pause(queue, reason)
-            log.error("queue paused", queue=queue, reason=reason)
-
-
-def _is_recursive(name: str, spawns: Mapping[str, set[str]]) -> bool:
-    reached: set[str] = set()
-    frontier = spawns[name]
-    while frontier:
-        reached |= frontier
-        frontier = {child for each in frontier for child in spawns.get(each, ())} - reached
-    return name in reached
+            await store.pause(kind.queue, reason)
+            log.error("queue paused", queue=kind.queue, reason=reason)

@@ -2,7 +2,25 @@
 
 import pytest
 
-from coord.workers import App, Context, Kit, Quota, State
+from coord.client.tasks import first_of
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers import (
+    App,
+    Context,
+    Job,
+    JobStore,
+    Kit,
+    NewJob,
+    Quota,
+    QuotaStore,
+    State,
+    WhenTaken,
+)
+from coord.workers.child_protocol import Spawned
+from coord.workers.jobs.job import encode_job
+from coord.workers.jobs.spawns import spawning
+from coord.workers.worker.runaway_guard import RunawayGuard
+from tests.workers.worker.test_committer import claimed
 
 app = App()
 
@@ -36,6 +54,17 @@ def chain(ctx: Context, left: int) -> None:
         ctx.spawn(chain.call(left - 1))
 
 
+@app.job(queue="a-fetch")
+def download(ctx: Context, depth: int) -> None:
+    ctx.spawn(extract.call(depth))
+
+
+@app.job(queue="b-parse")
+def extract(ctx: Context, depth: int) -> None:
+    for _ in range(2 if depth else 0):
+        ctx.spawn(download.call(depth - 1))
+
+
 @pytest.mark.parametrize("quota", ["space", "queue.crawl"])
 @pytest.mark.parametrize(("function", "total"), [(tree, 511), (fetch, 1022)])
 def test_recursion_is_paused_and_goes_on_whole_with_more_room(quota, function, total):
@@ -60,12 +89,38 @@ def test_a_fan_out_of_chains_ends_far_above_its_quota():
         assert kit.counts()[State.DONE] == 151
 
 
-def test_the_quota_of_another_queue_does_not_stop_recursion():
+@pytest.mark.parametrize("quota", ["space", "queue.other"])
+def test_the_backlog_of_another_queue_does_not_stop_recursion(quota):
     with Kit(app) as kit:
         app.jobs.pause("other")
-        for _ in range(5):
+        for _ in range(50):
             chain.options(queue="other").enqueue(0)
-        app.quotas.set("queue.other", Quota(max_jobs=1))
         tree.enqueue(5)
+        app.quotas.set(quota, Quota(max_jobs=20))
         kit.run()
         assert kit.counts()[State.DONE] == 63
+
+
+@pytest.mark.parametrize("quota", [Quota(max_jobs=5), Quota(max_bytes=500)])
+@pytest.mark.parametrize(("keys", "is_paused"), [(2, False), (40, True)])
+@in_loop
+async def test_duplicates_that_the_steward_has_yet_to_drop_cause_no_pause(quota, keys, is_paused):
+    store = JobStore(LocalCluster().client())
+    parent = await claimed(store, Job("page"))
+    links = [Job("page", unique=f"key{number % keys}") for number in range(40)]
+    news = [NewJob("mail", job, when_taken=WhenTaken.KEEP) for job in links]
+    steps = [spawning(store.places, new, 0, is_contested=at >= keys) for at, new in enumerate(news)]
+    await store.client.txn(success=steps)
+    await QuotaStore(store.client).set("space", quota)
+    guard = RunawayGuard(store)
+    guard.add(parent, [Spawned("mail", 0, encode_job(job)) for job in links])
+    await first_of(guard.run(), settle())
+    assert bool((await store.view("mail")).shut) is is_paused
+
+
+def test_a_quota_anywhere_in_a_cycle_stops_it():
+    with Kit(app) as kit:
+        app.quotas.set("queue.b-parse", Quota(max_jobs=5))
+        download.enqueue(8)
+        kit.run()
+        assert "has overrun quota queue.b-parse" in app.jobs.view("b-parse").shut["pause"]
