@@ -22,6 +22,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.worker.held_job import HeldJob
 
 SHARE_MAX = 2  # of a quota; producers may fill it, and the jobs that they add need room to spawn
+EDGES_MAX = 10_000  # with a queue per tenant there can be more; those in use are soon learned again
 
 log = structlog.get_logger("workers")
 
@@ -37,6 +38,7 @@ class RunawayGuard:
     def __init__(self, store: JobStore) -> None:
         self._store = store
         self._spawns: defaultdict[_Kind, set[_Kind]] = defaultdict(set)
+        self._edges = 0
         self._unchecked: set[_Kind] = set()
         """Those that have spawned several jobs at once since the last check."""
         self._added = asyncio.Event()
@@ -44,10 +46,14 @@ class RunawayGuard:
     def add(self, parent: HeldJob, spawned: Sequence[Spawned]) -> None:
         """Note the jobs that a job has spawned."""
         kind = _Kind(parent.id.queue, parent.job.name)
-        self._spawns[kind].update(
+        if self._edges > EDGES_MAX:
+            self._spawns, self._edges = defaultdict(set), 0
+        children = {
             _Kind(each.queue, job.name) for each in spawned if (job := decode_job(each.value))
-        )
-        if len(spawned) > 1 and kind not in self._unchecked and kind in self._descendants(kind):
+        }
+        self._edges += len(children - self._spawns[kind])
+        self._spawns[kind] |= children
+        if len(spawned) > 1:
             self._unchecked.add(kind)
             self._added.set()
 
@@ -75,14 +81,16 @@ class RunawayGuard:
             await timer.until(began_ms + pause_ms)
 
     async def _check(self, kinds: Sequence[_Kind]) -> bool:
-        """Pause the queues of those that have overrun a quota; return whether any quota applies."""
+        """Pause the queues of those that have overrun a quota; return whether any quota exists."""
         client, places = self._store.client, self._store.places
         quotas, _ = await read_quotas(client, places)
         measured: dict[tuple[str, str], Usage] = {}
         for kind in kinds if quotas else ():
+            if kind not in (descendants := self._descendants(kind)):
+                continue
             # Only the queues that it feeds: the backlog of others is no reason to stop it.
             used: defaultdict[str, Usage] = defaultdict(Usage)
-            for queue in sorted({each.queue for each in self._descendants(kind)}):
+            for queue in sorted({each.queue for each in descendants}):
                 for name in quotas_over(queue, quotas):
                     if (queue, name) not in measured:
                         measured[queue, name] = await queue_usage(
@@ -94,7 +102,7 @@ class RunawayGuard:
                     await self._pause(
                         kind, QuotaView(name, quotas[name], usage.jobs, usage.size_bytes)
                     )
-        return bool(measured)
+        return bool(quotas)
 
     async def _pause(self, kind: _Kind, view: QuotaView) -> None:
         store = self._store

@@ -124,3 +124,12 @@ def test_a_quota_anywhere_in_a_cycle_stops_it():
         download.enqueue(8)
         kit.run()
         assert "has overrun quota queue.b-parse" in app.jobs.view("b-parse").shut["pause"]
+
+
+def test_recursion_is_still_stopped_when_the_graph_is_too_large_to_keep(monkeypatch):
+    monkeypatch.setattr("coord.workers.worker.runaway_guard.EDGES_MAX", 0)
+    with Kit(app) as kit:
+        app.quotas.set("space", Quota(max_jobs=5))
+        tree.enqueue(8)
+        kit.run()
+        assert "pause" in app.jobs.view("crawl").shut
