@@ -60,7 +60,8 @@ def test_who_holds_a_lock_keeps_it_when_a_second_call_for_it_fails(
     api = Api(gateway)
     lock = v3lockpb.LockRequest(name=name, lease=grant(api))
     held = api.Lock.Lock(lock)
-    refusal(lambda: api.Lock.Lock(lock, timeout=0.0005))
+    # An answer can beat even this deadline, so shorten it until a call fails.
+    refusal(lambda: [api.Lock.Lock(lock, timeout=us / 1e6) for us in range(500, -1, -1)])
     api.Lock.Lock(lock)
     assert api.KV.Range(etcdserverpb.RangeRequest(key=held.key)).count == 1
 
