@@ -36,7 +36,7 @@ class LogSettings:
     # Zero bytes written in advance, so that a sync need not change the file length.
     fill_bytes: int = 1 * limits.MIB
     reserve_bytes: int = limits.DISK_RESERVE_BYTES
-    # None follow a record of this size: writing its space twice costs more than that saves.
+    # No zeros follow a record this large: writing its space twice would cost more than it saves.
     large_record_bytes: int = 128 * limits.KIB
 
 
