@@ -4,10 +4,12 @@ Hypothesis searches briefly and always alike by default; under `make fuzz`, long
 deadline per example: a loaded machine is not a bug.
 """
 
+import functools
 import gc
 import os
 import signal
 import sys
+from collections.abc import Iterator
 
 import pytest
 import structlog
@@ -40,3 +42,27 @@ def default_log_configuration() -> None:
 def no_frozen_objects() -> None:
     """Commands freeze all objects, which hides them from Hypothesis and from searches for leaks."""
     gc.unfreeze()
+
+
+@pytest.fixture
+def monkeypatch(monkeypatch: pytest.MonkeyPatch) -> Iterator[pytest.MonkeyPatch]:
+    """A cache must neither hide a patch, nor keep its results for later tests."""
+    _clear_caches()
+    yield monkeypatch
+    _clear_caches()
+
+
+def _clear_caches() -> None:
+    """Only bounded caches: the others hold classes and other objects that must exist once."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith("coord.") and module is not None:
+            for value in list(vars(module).values()):
+                if type(value) is functools._lru_cache_wrapper and value.cache_info().maxsize:
+                    value.cache_clear()
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
+    """Tests run in random order, and `-q` hides the header that names the seed."""
+    seed = terminalreporter.config.getoption("randomly_seed", None)
+    if exitstatus and seed is not None:
+        terminalreporter.write_line(f"To repeat this order: PYTEST_ADDOPTS=--randomly-seed={seed}")
