@@ -100,6 +100,7 @@ class Conduct:
         refusal: why one of its writes has failed; no later one is made.
         is_mark_unstored: whether the job has a mark that only its verdict would store.
         rewrites: how often this worker has changed the claimed key.
+        enqueued: how many children it has enqueued under this claim.
         mark: the mark of its last write.
         last_records: what is written in the transaction of its ending.
     """
@@ -110,6 +111,7 @@ class Conduct:
     refusal: str = ""
     is_mark_unstored: bool = False
     rewrites: int = 0
+    enqueued: int = 0
     mark: Mark | None = None
     last_records: Sequence[TxnOp] = ()
     steps: RunningSteps | None = None
@@ -151,6 +153,7 @@ class Recorder:
         store: JobStore,
         children: Children,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
+        on_enqueued: Callable[[Held, Sequence[NewJob]], None],
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -158,12 +161,14 @@ class Recorder:
             store: the jobs of the space.
             children: receive the answers.
             spawn: starts a task that ends with the session.
+            on_enqueued: is told of the new children of a function.
         """
         self._store = store
         self._client = store.client
         self._places = store.places
         self._children = children
         self._spawn = spawn
+        self._on_enqueued = on_enqueued
         self._ready: dict[Held, None] = {}
         """The jobs with writes, none of which is under way."""
         self._under_way = 0
@@ -460,9 +465,12 @@ class Recorder:
         missing = [number for number in jobs if number not in ids]
         try:
             if not conduct.refusal:
+                children = [jobs[number] for number in missing]
                 with accepted_work():
-                    made = await self._store.enqueue_many(jobs[number] for number in missing)
+                    made = await self._store.enqueue_many(children)
                 ids.update(zip(missing, made, strict=True))
+                conduct.enqueued += len(children)
+                self._on_enqueued(held, children)
         except DuplicateJob as error:
             return Answer(0, taken_by=str(error.job_id))
         except Contended:

@@ -116,18 +116,23 @@ async def queue_usage(
     Without them, the result is a lower bound, because their index does not separate the queues.
     """
     at = places.queue(queue)
-    reads = [
-        Range(prefix, ops.prefix_end(prefix), count_only=True, size=quota.max_bytes > 0)
-        for prefix in (at.later, at.parked, at.ready, at.held)
-    ]
-    if not with_pending:
-        reads.append(ops.get(places.spawns, prefix=True, count_only=True))
-    pages = (await client.txn(success=reads)).replies
-    later, *others = [await _range_usage(client, *each) for each in zip(reads, pages, strict=True)]
+    pending = () if with_pending else (places.spawns,)
+    prefixes = (at.later, at.parked, at.ready, at.held, *pending)
+    later, *others = await prefix_usages(client, prefixes, quota)
     if not with_pending:
         jobs = max(later.jobs - others.pop().jobs, 0)
         later = Usage(jobs, later.size_bytes * jobs // max(later.jobs, 1))
     return sum(others, later)
+
+
+async def prefix_usages(client: KeyStore, prefixes: Collection[bytes], quota: Quota) -> list[Usage]:
+    """Count the keys under each prefix at one revision; also their bytes if the quota needs it."""
+    reads = [
+        Range(prefix, ops.prefix_end(prefix), count_only=True, size=quota.max_bytes > 0)
+        for prefix in prefixes
+    ]
+    pages = (await client.txn(success=reads)).replies
+    return [await _range_usage(client, *each) for each in zip(reads, pages, strict=True)]
 
 
 async def _range_usage(client: KeyStore, read: Range, page: Reply) -> Usage:

@@ -56,6 +56,12 @@ def group_ends_in(group: str, stage: str) -> bool:
     return family is not None and family[1] == stage
 
 
+def fed_pages(places: KeyLayout, job: Job) -> list[bytes]:
+    """Return the prefixes of the pages of the later stages that a job may add to."""
+    family = stage_of(job.group)
+    return [PipelineKeys(places).pages(family[0], stage) for stage in job.feeds] if family else []
+
+
 def adding(
     places: KeyLayout, queue: str, priority: int, job: Job, when_taken: WhenTaken = WhenTaken.REJECT
 ) -> TxnOp:

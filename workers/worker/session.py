@@ -138,8 +138,8 @@ class WorkerSession:
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._starts = StartReports(client, places)
         store = JobStore(client, places, timer)
-        self._recorder = Recorder(store, pool, self._spawn)
         self._runaways = RunawayGuard(store)
+        self._recorder = Recorder(store, pool, self._spawn, self._runaways.add_children)
         self._cancels = CancelRequests(client, places)
         self._stops = PipelineStops(
             client, places, self._held.values(), self._queue_all, self._abort

@@ -7,14 +7,18 @@ from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import (
     App,
     Context,
+    Flow,
     Job,
     JobStore,
     Kit,
     NewJob,
+    Pipeline,
     Quota,
     QuotaStore,
+    Stage,
     State,
     WhenTaken,
+    listed,
 )
 from coord.workers.child_protocol import Spawned
 from coord.workers.jobs.job import encode_job
@@ -65,8 +69,38 @@ def extract(ctx: Context, depth: int) -> None:
         ctx.spawn(download.call(depth - 1))
 
 
+@app.job(queue="crawl")
+def durable_tree(flow: Flow, depth: int) -> int:
+    children = [durable_tree.enqueue(depth - 1) for _ in range(2 if depth else 0)]
+    return 1 + sum(child.result() for child in children)
+
+
+@app.job(queue="crawl")
+def durable_chain(flow: Flow, left: int) -> None:
+    if left:
+        durable_chain.enqueue(left - 1).result()
+
+
+@app.job(queue="crawl")
+def mixed(ctx: Context, depth: int) -> None:
+    for _ in range(2 if depth else 0):
+        ctx.spawn(relay.call(depth - 1))
+
+
+@app.job(queue="crawl")
+def relay(flow: Flow, depth: int) -> None:
+    mixed.enqueue(depth)
+
+
+@app.job(queue="crawl")
+def feeder(ctx: Context, left: int) -> None:
+    if left:
+        ctx.spawn(feeder.call(left - 1))
+        ctx.spawn(chain.call(0), stage="index")
+
+
 @pytest.mark.parametrize("quota", ["space", "queue.crawl"])
-@pytest.mark.parametrize(("function", "total"), [(tree, 511), (fetch, 1022)])
+@pytest.mark.parametrize(("function", "total"), [(tree, 511), (fetch, 1022), (mixed, 1021)])
 def test_recursion_is_paused_and_goes_on_whole_with_more_room(quota, function, total):
     with Kit(app) as kit:
         app.quotas.set(quota, Quota(max_jobs=10))
@@ -133,3 +167,37 @@ def test_recursion_is_still_stopped_when_the_graph_is_too_large_to_keep(monkeypa
         tree.enqueue(8)
         kit.run()
         assert "pause" in app.jobs.view("crawl").shut
+
+
+def test_durable_recursion_is_paused_and_then_returns_the_right_result():
+    with Kit(app) as kit:
+        app.quotas.set("space", Quota(max_jobs=10))
+        root = durable_tree.enqueue(6)
+        kit.run()
+        assert "durable_tree has overrun quota space" in app.jobs.view("crawl").shut["pause"]
+        app.quotas.remove("space")
+        app.jobs.resume("crawl")
+        assert root.result() == 127
+
+
+def test_a_durable_chain_does_not_multiply():
+    with Kit(app) as kit:
+        app.quotas.set("space", Quota(max_jobs=1))
+        durable_chain.enqueue(10)
+        kit.run()
+        assert kit.counts()[State.DONE] == 11
+
+
+@pytest.mark.parametrize("quota", [Quota(max_jobs=10), Quota(max_bytes=1000)])
+def test_recursion_that_fills_a_later_stage_is_paused(quota):
+    crawl = Stage("crawl", listed(feeder.call(100)), feeds=("index",))
+    with Kit(app) as kit:
+        app.quotas.set("space", quota)
+        app.pipelines.start(Pipeline("site", (crawl, Stage("index", after=("crawl",)))))
+        kit.run()
+        assert "feeder has overrun quota space" in app.jobs.view("crawl").shut["pause"]
+        assert kit.counts()[State.DONE] < 30
+        app.quotas.remove("space")
+        app.jobs.resume("crawl")
+        kit.run()
+        assert kit.counts()[State.DONE] == 201
