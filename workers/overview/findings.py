@@ -10,6 +10,7 @@ from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.queues import PAUSE
+from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
 from coord.workers.overview.relays import relay_findings
@@ -57,9 +58,12 @@ def _jobs(count: int) -> str:
 
 
 def _quotas(facts: Facts) -> Iterator[Finding]:
+    closed = {QUEUE_PREFIX + each.view.name: each.view.shut for each in facts.queues}
     for view in facts.quotas:
         if view.is_full:
-            helps = f"add workers, cancel jobs, or raise it: coord quota set {view.name}"
+            causes = ", ".join(sorted(closed.get(view.name, ())))
+            drain = f"open its queue (closed by {causes})" if causes else "add workers"
+            helps = f"{drain}, cancel jobs, or raise it: coord quota set {view.name}"
             yield warning(f"quota {view.name}", f"is full ({view}), and refuses new jobs; {helps}")
         elif view.share >= QUOTA_SHARE:
             yield note(f"quota {view.name}", f"is {view.share:.0%} used ({view})")

@@ -19,6 +19,8 @@ def test_a_full_quota_is_named_everywhere(coord_command: JobCommands) -> None:
     assert "quota queue.default has no room: it allows 1 job" in refused.stderr
     assert coord_command("quota", "list").stdout == "queue.default: 1 of 1 jobs; full\n"
     assert "quota queue.default: is full (1 of 1 jobs)" in coord_command("doctor").stdout
+    coord_command("queue", "pause", "default")
+    assert "new jobs; open its queue (closed by pause)" in coord_command("doctor").stdout
     numbers = asyncio.run(count_jobs(coord_command.store))
     found = [each.read(numbers) for each in OF_ALL_JOBS if "quota" in each.name]
     assert found == [{("queue.default", "jobs"): 1}] * 2 + [{"queue.default": True}]
