@@ -6,6 +6,7 @@ MaybeDone. Repeating it does no harm, except for `start`, which starts a second 
 has a key.
 """
 
+import logging
 from collections.abc import AsyncIterator, Callable, Mapping
 from datetime import date, timedelta
 
@@ -32,6 +33,7 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.quota_usage import if_permitted
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waits import time_limit
@@ -48,13 +50,17 @@ from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
     RunState,
+    StageState,
     decode_pipeline,
     decode_run,
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.unique_keys import stages_holding_keys
 
 LIST_PIPELINES = 100
+
+log = logging.getLogger("coord.workers")
 
 
 class PipelineStore:
@@ -281,7 +287,7 @@ class PipelineStore:
             stage: the first stage to retry, which may be a completed one whose failures were
                 ignored; "" for all stages that did not succeed.
             again: delete the results of `stage` and of all stages that follow from it, and run them
-                anew with all their jobs.
+                anew with all their jobs. A warning is logged if unique keys would drop spawns.
             overlap: continue even beside another run of its schedule.
 
         Raises:
@@ -308,9 +314,23 @@ class PipelineStore:
                         f"nothing to retry: no job of stage {stage} has failed; --again "
                         "(again=True) runs it anew, with all stages that follow from it"
                     )
+            await if_permitted(self._warn_of_unique_keys(pipeline, ended, after))
             if await self._reopen(pipeline, ended, run, after, overlap=overlap):
                 return
         raise Contended
+
+    async def _warn_of_unique_keys(self, pipeline: str, ended: KeyValue, after: Run) -> None:
+        """The keys are not freed, because a window promises at most one job within it."""
+        anew = {name for name, at in after.stages.items() if at.state is StageState.CLEARING}
+        holding = await stages_holding_keys(
+            self.site.client, self.places.space, pipeline, anew, ended.mod_revision
+        )
+        for stage in sorted(holding):
+            log.warning(
+                "stage %s: spawned jobs of its last run hold unique keys; "
+                "they do not run anew before their windows end",
+                stage,
+            )
 
     async def _reopen(
         self, pipeline: str, ended: KeyValue, run: Run, after: Run, *, overlap: bool

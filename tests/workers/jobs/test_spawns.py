@@ -225,6 +225,30 @@ def test_added_jobs_with_keys_keep_their_order_and_are_added_anew() -> None:
     assert ran == 2 * list(range(20))
 
 
+@pytest.mark.parametrize("window", [0, 3600])
+def test_running_a_stage_anew_warns_if_windows_drop_its_spawns(window, caplog, monkeypatch) -> None:
+    monkeypatch.setattr("coord.workers.pipelines.unique_keys.PAGE_KEYS", 1)
+    app, ran = App(), list[int]()
+
+    @app.job(unique=Unique(window=window))
+    def page(ctx: Context, n: int) -> None:
+        ran.append(n)
+        if n:
+            ctx.spawn(page.call(n - 1))
+
+    @app.job(unique=Unique(window=3600))
+    def unrelated(n: int) -> None: ...
+
+    with Kit(app) as kit:
+        pipeline = app.pipelines.start(Pipeline("p", (Stage("a", listed(page.call(1))),)))
+        app.enqueue_many(map(unrelated.call, range(10)))
+        kit.run()
+        app.pipelines.retry(pipeline, "a", again=True)
+        kit.run()
+    assert ran == ([1, 0, 1] if window else [1, 0, 1, 0])
+    assert ("stage a: spawned jobs of its last run hold unique keys" in caplog.text) is bool(window)
+
+
 @pytest.mark.parametrize("policy", POLICIES)
 def test_the_jobs_of_one_batch_call_spawn_one_key(policy: str) -> None:
     albums, sizes = _Albums(policy, 5_000), list[int]()
