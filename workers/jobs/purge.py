@@ -1,10 +1,10 @@
-"""Removes jobs: a single one, or all of one state in a queue.
+"""Removes jobs: a single one, or all of a queue that wait or have one state.
 
 Each transaction handles many jobs, each in a nested transaction with its own conditions: a job that
 has changed its state meanwhile is skipped.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
@@ -13,7 +13,7 @@ from coord.recipes.errors import Contended
 from coord.workers.jobs.cancellation import WAITING, cancelled
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.functions import wanted_by
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.role_fallback import send
@@ -30,11 +30,40 @@ async def purge(site: Site, queue: str, state: State, until_revision: int = 0) -
     if state is State.HELD:
         detail = "cancel running jobs instead"
         raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
+    return await _sweep(
+        site, queue, state, lambda found: not 0 < until_revision < found.kv.mod_revision
+    )
+
+
+async def purge_waiting(site: Site, queue: str, until_revision: int = 0) -> int:
+    """Cancel the jobs of a queue that wait in any state; see `JobStore.purge`.
+
+    The purge itself moves jobs: the end of one wakes its parent, or admits the next under a limit.
+    """
+    began = (await site.client.txn()).revision
+    until = until_revision or began
+
+    def is_meant(found: JobStatus) -> bool:
+        if found.kv.mod_revision > began:
+            return enqueued_revision(found.id.item.encode()) <= until
+        return found.kv.mod_revision <= until
+
+    # Ready jobs go last, or a worker could start the jobs that have waited for them.
+    states = (State.LATER, State.PARKED, State.READY)
+    gone = 0
+    while swept := sum([await _sweep(site, queue, state, is_meant) for state in states]):
+        gone += swept
+    return gone
+
+
+async def _sweep(
+    site: Site, queue: str, state: State, is_meant: Callable[[JobStatus], bool]
+) -> int:
     chunk: list[JobStatus] = []
     gone = 0
     kinds: set[str] = set()
     async for found in every_job(site, queue, state):
-        if 0 < until_revision < found.kv.mod_revision:
+        if not is_meant(found):
             continue
         chunk.append(found)
         if state is State.PARKED and found.job is not None:

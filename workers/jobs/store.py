@@ -334,12 +334,15 @@ class JobStore:
         return await queues.resume(self.site, queue)
 
     @recorded("queue", is_rare=True)
-    async def purge(self, queue: str, state: State, *, until_revision: int = 0) -> int:
-        """Remove all jobs of one state from a queue.
+    async def purge(
+        self, queue: str, state: State | None = None, *, until_revision: int = 0
+    ) -> int:
+        """Remove all waiting jobs from a queue, or all jobs of one state.
 
         Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
         completely. A job that changes its state meanwhile is skipped, and with `until_revision`
-        also one that has arrived or changed after that revision.
+        also one that has arrived or changed after that revision. Without `state`, jobs that move
+        between ready, later and parked during the call are cancelled too; new jobs stay.
 
         Returns:
             The number of removed jobs.
@@ -347,6 +350,8 @@ class JobStore:
         Raises:
             Misuse: the state is HELD; cancel running jobs instead.
         """
+        if state is None:
+            return await purge.purge_waiting(self.site, queue, until_revision)
         return await purge.purge(self.site, queue, state, until_revision)
 
     @recorded("job")

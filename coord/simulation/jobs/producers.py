@@ -140,7 +140,7 @@ async def _act(actor: Actor, play: Play, store: JobStore) -> None:
         await actor.think(3.0)
         await store.resume(queue)
     elif way < 0.75:
-        state = luck.choice((State.DEAD, State.DONE, State.READY, State.LATER, State.PARKED))
+        state = luck.choice((State.DEAD, State.DONE, State.READY, State.LATER, State.PARKED, None))
         actor.journal.counts["purged"] += await store.purge(queue, state)
     else:
         workers = await living_workers(actor.client, play.places)

@@ -9,8 +9,10 @@ import pytest
 
 from coord import ops
 from coord.simulation.jobs.harness.hand_worker import HandWorker
+from coord.workers.jobs import purge
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 
 
 def enqueued(command: Any, queue: str = "mail", name: str = "send") -> JobId:
@@ -95,6 +97,20 @@ def test_purging_counts_first_and_wants_to_be_sure(coord_command: Any) -> None:
     ended = coord_command("queue", "purge", "mail", "--state", "cancelled", "--yes")
     assert ended.stdout == "purged 3 jobs of mail\n"
     assert coord_command("queue", "purge", "mail", "--state", "held").exit_code == 2
+
+
+def test_a_purge_reports_the_jobs_that_it_leaves(coord_command: Any, monkeypatch: Any) -> None:
+    enqueued(coord_command)
+    drop = purge.drop
+
+    async def beside_a_producer(site, chunk):
+        await JobStore(site.client).enqueue("mail", Job("f"))
+        return await drop(site, chunk)
+
+    monkeypatch.setattr(purge, "drop", beside_a_producer)
+    done = coord_command("queue", "purge", "mail", "--yes")
+    assert done.stdout == "purged 1 jobs of mail\n"
+    assert "1 jobs have arrived or changed meanwhile, and still wait" in done.stderr
 
 
 @pytest.mark.parametrize("form", ["simple", "table", "json"])
