@@ -2,8 +2,8 @@
 
 Used by queue consumers and job workers. If the answer to a claim is lost, the claimer looks for
 claimed keys under its target prefix. It does so after a later write of the same client: once that
-is applied, the lost claim can no longer take effect. A cancelled call gives back what it may have
-claimed.
+is applied, the lost claim can no longer take effect. A call that fails or is cancelled gives back
+what it may have claimed.
 
 The claimer does not know what an item means or how its processing ends. Call `let_go` when it has
 ended.
@@ -117,17 +117,28 @@ class Claimer:
 
     def taken(self, reply: ClaimReply) -> list[KeyValue]:
         """Note the claims of your own transaction, and return the keys that were not yet known."""
-        # Not by name alone: a key that returned and was claimed again is a new claim.
-        fresh = [kv for kv in reply.kvs if self._holding.get(kv.key) != kv]
-        self._holding.update((kv.key, kv) for kv in fresh)
         self.revision = reply.revision
-        return fresh
+        return self._hold(reply.kvs)
 
     def note(self, kv: KeyValue) -> bool:
         """Note a key that was claimed by others for this session. Return whether it is new."""
-        is_new = self._holding.get(kv.key) != kv
-        self._holding[kv.key] = kv
-        return is_new
+        return bool(self._hold((kv,)))
+
+    def _hold(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
+        """Note keys, and return the new claims: a key that was claimed again, not one rewritten."""
+        fresh = [
+            kv
+            for kv in kvs
+            if (held := self._holding.get(kv.key)) is None
+            or held.create_revision != kv.create_revision
+        ]
+        self._holding.update((kv.key, kv) for kv in kvs)
+        return fresh
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether there may be an unknown claim."""
+        return self._in_doubt
 
     def doubt(self) -> None:
         """Note that there may be an unknown claim. The next call looks for it."""
@@ -183,7 +194,7 @@ class Claimer:
         except BaseException as error:
             # An error or cancellation hides the result from the caller, who therefore could not
             # give it back.
-            if fresh or isinstance(error, asyncio.CancelledError):
+            if fresh or self._in_doubt or isinstance(error, asyncio.CancelledError):
                 self.undo(fresh)
             raise
 
@@ -269,9 +280,7 @@ class Claimer:
             and kv.key.removeprefix(self._target) not in assigned
             and kv.key not in self._expected
         ]
-        fresh = [kv for kv in ours if self._holding.get(kv.key) != kv]
-        self._holding.update((kv.key, kv) for kv in fresh)
-        return fresh
+        return self._hold(ours)
 
     async def _settled(self) -> Sequence[Reply]:
         """Read what is under our prefix once none of our claims can still take effect."""

@@ -97,7 +97,7 @@ class IdleLine:
             before: operations that run before the claim; see `Claimer.try_claim`.
             after: operations that run after the claim.
             seen_empty: the claimer's last claim found nothing, and all guards held. Enter the line
-                without trying again.
+                without trying again, unless an earlier claim is in doubt.
 
         Returns:
             The keys, or an empty list if there was no room left when something arrived.
@@ -108,7 +108,7 @@ class IdleLine:
         before, after = tuple(before), tuple(after)
         while True:
             found = []
-            if not seen_empty:
+            if not seen_empty or self._claimer.is_in_doubt:
                 found = await self._claimer.try_claim(self._fitting(limit), before, after)
             seen_empty = False
             if not found:
