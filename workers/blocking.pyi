@@ -208,8 +208,10 @@ class JobStore:
         """Stop workers from claiming jobs of a queue until it is resumed; running jobs continue."""
     def resume(self, queue: str) -> bool:
         """Let workers claim again, unless the queue is also closed for another reason."""
-    def purge(self, queue: str, state: State | None = ..., *, until_revision: int = ...) -> int:
-        """Remove all waiting jobs from a queue, or all jobs of one state."""
+    def purge(self, queue: str, state: State, *, until_revision: int = ...) -> int:
+        """Remove all jobs of one state from a queue."""
+    def purge_waiting(self, queue: str, *, until_revision: int = ...) -> int:
+        """Cancel the ready, later and parked jobs of a queue as `purge` does."""
     def delete(self, job_id: JobId | str, *, only_dead: bool = ...) -> None:
         """Remove one job as `purge` does."""
 

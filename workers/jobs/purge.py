@@ -36,7 +36,7 @@ async def purge(site: Site, queue: str, state: State, until_revision: int = 0) -
 
 
 async def purge_waiting(site: Site, queue: str, until_revision: int = 0) -> int:
-    """Cancel the jobs of a queue that wait in any state; see `JobStore.purge`.
+    """Cancel the jobs of a queue that wait in any state; see `JobStore.purge_waiting`.
 
     The purge itself moves jobs: the end of one wakes its parent, or admits the next under a limit.
     """

@@ -334,15 +334,12 @@ class JobStore:
         return await queues.resume(self.site, queue)
 
     @recorded("queue", is_rare=True)
-    async def purge(
-        self, queue: str, state: State | None = None, *, until_revision: int = 0
-    ) -> int:
-        """Remove all waiting jobs from a queue, or all jobs of one state.
+    async def purge(self, queue: str, state: State, *, until_revision: int = 0) -> int:
+        """Remove all jobs of one state from a queue.
 
         Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
         completely. A job that changes its state meanwhile is skipped, and with `until_revision`
-        also one that has arrived or changed after that revision. Without `state`, jobs that move
-        between ready, later and parked during the call are cancelled too; new jobs stay.
+        also one that has arrived or changed after that revision.
 
         Returns:
             The number of removed jobs.
@@ -350,9 +347,19 @@ class JobStore:
         Raises:
             Misuse: the state is HELD; cancel running jobs instead.
         """
-        if state is None:
-            return await purge.purge_waiting(self.site, queue, until_revision)
         return await purge.purge(self.site, queue, state, until_revision)
+
+    @recorded("queue", "purge", is_rare=True)
+    async def purge_waiting(self, queue: str, *, until_revision: int = 0) -> int:
+        """Cancel the ready, later and parked jobs of a queue as `purge` does.
+
+        That includes jobs that move between these states during the call. New jobs stay, and so do
+        those that have changed between `until_revision` and the call.
+
+        Returns:
+            The number of cancelled jobs.
+        """
+        return await purge.purge_waiting(self.site, queue, until_revision)
 
     @recorded("job")
     async def delete(self, job_id: JobId | str, *, only_dead: bool = False) -> None:

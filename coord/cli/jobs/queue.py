@@ -157,9 +157,11 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
     found = {state.value: await _count(store, name, state) for state in wanted}
     summary = ", ".join(f"{count} {state}" for state, count in found.items())
     confirm(f"purge {sum(found.values())} jobs of {name} ({summary})", yes)
-    takes_all = set(WAITING) <= set(wanted)
-    sweeps = dict.fromkeys(None if takes_all and state in WAITING else state for state in wanted)
-    gone = sum([await store.purge(name, state, until_revision=counted) for state in sweeps])
+    gone, others = 0, wanted
+    if set(WAITING) <= set(wanted):
+        gone = await store.purge_waiting(name, until_revision=counted)
+        others = [state for state in wanted if state not in WAITING]
+    gone += sum([await store.purge(name, state, until_revision=counted) for state in others])
     click.echo(f"purged {gone} jobs of {name}")
     counts = await store.counts(name)
     if left := sum(counts[state] for state in WAITING if state in wanted):

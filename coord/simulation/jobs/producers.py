@@ -141,7 +141,8 @@ async def _act(actor: Actor, play: Play, store: JobStore) -> None:
         await store.resume(queue)
     elif way < 0.75:
         state = luck.choice((State.DEAD, State.DONE, State.READY, State.LATER, State.PARKED, None))
-        actor.journal.counts["purged"] += await store.purge(queue, state)
+        purging = store.purge(queue, state) if state else store.purge_waiting(queue)
+        actor.journal.counts["purged"] += await purging
     else:
         workers = await living_workers(actor.client, play.places)
         if workers:

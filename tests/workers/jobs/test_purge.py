@@ -32,7 +32,7 @@ def test_parents_that_the_end_of_their_children_wakes_are_purged_too(is_limited)
             parent.enqueue()
         kit.run()
         app.jobs.pause("q")
-        assert app.jobs.purge("q") == 200
+        assert app.jobs.purge_waiting("q") == 200
         app.jobs.resume("q")
         kit.run()
         assert ran == []
@@ -54,6 +54,6 @@ async def test_jobs_that_move_during_a_purge_go_and_newer_changes_stay(store, mo
         return await drop(site, chunk)
 
     monkeypatch.setattr(purge, "drop", interrupted)
-    assert await store.purge("q", until_revision=counted) == 2
+    assert await store.purge_waiting("q", until_revision=counted) == 2
     assert (await store.find(moving)).state is State.CANCELLED
     assert [found.id async for found in store.every("q", State.READY)] == kept
