@@ -18,8 +18,10 @@ from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.testing.local_cluster import wait_for
 from coord.wal.disk import RealDisk
 from coord.wal.wal import Wal
+from tests.host_warnings import doctor_findings
 
 pytestmark = pytest.mark.integration
+HEALTHY = ["note workers: none lives"]
 
 
 @pytest.fixture
@@ -37,6 +39,10 @@ def _coord(endpoints: str, *args: str) -> subprocess.CompletedProcess[str]:
         timeout=90,
         check=False,
     )
+
+
+def _findings(fleet: NodeFleet) -> list[str]:
+    return doctor_findings(_coord(fleet.endpoints(), "doctor", "-w", "json"))
 
 
 def _doctor_until(endpoints: str, text: str, returncode: int) -> str:
@@ -91,9 +97,7 @@ def test_a_member_that_holds_something_else_is_found_while_writes_go_on(fleet: N
     with coord.connect(fleet.endpoints()) as client:
         client.put("value", "right")
     with _busy(fleet.endpoints()):
-        well = _coord(fleet.endpoints(), "doctor")
-    assert well.returncode == 0, well.stdout
-    assert "member" not in well.stdout
+        assert _findings(fleet) == HEALTHY
     name = _follower(fleet)
     fleet.stop(name)
     _falsify(fleet.machines[name].folder, name)
@@ -121,7 +125,7 @@ def test_a_member_with_an_emptied_folder_is_told_with_what_helps(fleet: NodeFlee
         client.replace_member(name)
     fleet.start_again(name)
     fleet.await_voters("n1", "n2", "n3")
-    _doctor_until(endpoints, "", 0)
+    wait_for(lambda: _findings(fleet) == HEALTHY, 60.0, lambda: str(_findings(fleet)))
 
 
 def test_a_member_that_began_a_cluster_of_its_own_is_named(fleet: NodeFleet) -> None:

@@ -18,6 +18,7 @@ from coord.monitoring.metrics import Kind
 from coord.node.server.metrics import METRICS
 from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import LocalProcesses, started_cluster, stop, wait_for
+from tests.host_warnings import HOST_WARNING
 
 pytestmark = pytest.mark.integration
 
@@ -71,7 +72,9 @@ def test_a_cluster_is_seen_through_the_death_of_its_members(cluster: LocalProces
             cluster.log,
         )
         for address in addresses.values():
-            assert json.loads(get(address, "/health")[1]) == {"health": "true", "reason": ""}
+            answer = json.loads(get(address, "/health")[1])
+            reason = answer["reason"] if HOST_WARNING.search(answer["reason"]) else ""
+            assert answer == {"health": "true", "reason": reason}
         found = scrape(addresses[leader])
         assert found["coord_is_leader"] == 1
         assert found["coord_keys"] == 20

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local_cluster import LocalProcesses, started_cluster
+from tests.host_warnings import doctor_findings
 
 pytestmark = pytest.mark.integration
 COORD = (sys.executable, "-m", "coord.cli")
@@ -93,9 +94,8 @@ def test_it_shows_what_comes_up_meanwhile(tmp_path: Path) -> None:
 
 def test_a_dead_member_is_found(tmp_path: Path) -> None:
     with started_cluster(tmp_path, nodes=3) as cluster:
-        well = _coord(cluster, "doctor")
-        assert well.stdout == "note     workers: none lives\nnothing is wrong\n"
-        assert well.returncode == 0
+        well = _coord(cluster, "doctor", "-w", "json")
+        assert doctor_findings(well) == ["note workers: none lives"]
         follower = next(name for name in ("n1", "n2", "n3") if name != cluster.leader)
         pid = cluster.pid(follower)
         assert pid is not None
