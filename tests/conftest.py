@@ -49,16 +49,25 @@ def monkeypatch(monkeypatch: pytest.MonkeyPatch) -> Iterator[pytest.MonkeyPatch]
     """A cache must neither hide a patch, nor keep its results for later tests."""
     _clear_caches()
     yield monkeypatch
+    monkeypatch.undo()  # a patch may hide a cache from the search
     _clear_caches()
 
 
 def _clear_caches() -> None:
-    """Only bounded caches: the others hold classes and other objects that must exist once."""
-    for name, module in list(sys.modules.items()):
-        if name.startswith("coord.") and module is not None:
-            for value in list(vars(module).values()):
-                if type(value) is functools._lru_cache_wrapper and value.cache_info().maxsize:
-                    value.cache_clear()
+    for cache in _bounded_caches(tuple(sys.modules)):
+        cache.cache_clear()
+
+
+@functools.lru_cache(1)  # the search takes longer than most tests
+def _bounded_caches(modules):
+    """Unbounded ones hold classes and other objects that must exist once."""
+    return {
+        value
+        for name in modules
+        if name.startswith("coord.") and (module := sys.modules.get(name))
+        for value in list(vars(module).values())
+        if type(value) is functools._lru_cache_wrapper and value.cache_info().maxsize
+    }
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
