@@ -9,7 +9,7 @@ HOST_WARNING = re.compile(
 )
 
 
-def doctor_findings(result):
+def doctor_findings(result) -> list[str]:
     """Return the other findings of `coord doctor -w json`, and check its exit code."""
     assert result.stdout, result.stderr
     found = json.loads(result.stdout)["findings"]
