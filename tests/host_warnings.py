@@ -5,7 +5,7 @@ import re
 
 HOST_WARNING = re.compile(
     "lacks CPU time|a slow disk|stalls of its disk|its event loop was blocked"
-    "|losing packets|packets are lost|at this pace|of disk space left"
+    "|losing packets|packets are lost|of disk space left"
 )
 
 

@@ -45,13 +45,13 @@ def _findings(fleet: NodeFleet) -> list[str]:
     return doctor_findings(_coord(fleet.endpoints(), "doctor", "-w", "json"))
 
 
-def _doctor_until(endpoints: str, text: str, returncode: int) -> str:
-    """Return what `coord doctor` prints once it names this and ends so: members hear it in time."""
+def _doctor_until(endpoints: str, text: str) -> str:
+    """Return what `coord doctor` prints once it names this and fails: members hear it in time."""
     answers = []
 
     def is_told() -> bool:
         answers.append(_coord(endpoints, "doctor"))
-        return text in answers[-1].stdout and answers[-1].returncode == returncode
+        return text in answers[-1].stdout and answers[-1].returncode == 1
 
     wait_for(is_told, 60.0, lambda: answers[-1].stdout)
     return answers[-1].stdout
@@ -114,12 +114,12 @@ def test_a_member_with_an_emptied_folder_is_told_with_what_helps(fleet: NodeFlee
     name = _follower(fleet)
     fleet.kill(name)
     endpoints = fleet.endpoints()
-    told = _doctor_until(endpoints, f"{name} does not answer; if one more member is lost", 1)
+    told = _doctor_until(endpoints, f"{name} does not answer; if one more member is lost")
     assert "replace" not in told
     fleet.empty(name)
     fleet.start_again(name)
     assert fleet.await_end(name) == 2
-    refused = _doctor_until(endpoints, "was turned away", 1)
+    refused = _doctor_until(endpoints, "was turned away")
     assert f"coord member replace {name}" in refused
     with coord.connect(fleet.endpoints()) as client:
         client.replace_member(name)
@@ -140,5 +140,5 @@ def test_a_member_that_began_a_cluster_of_its_own_is_named(fleet: NodeFleet) -> 
         return f"{name} at tcp://" in _coord(others, "status").stderr
 
     wait_for(is_named, 30.0, lambda: fleet.log(name))
-    told = _doctor_until(others, f"error    member {name}: {name} at tcp://", 1)
+    told = _doctor_until(others, f"error    member {name}: {name} at tcp://")
     assert "belongs to another cluster" in told

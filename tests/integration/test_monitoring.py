@@ -71,10 +71,11 @@ def test_a_cluster_is_seen_through_the_death_of_its_members(cluster: LocalProces
             60.0,
             cluster.log,
         )
-        for address in addresses.values():
+        for name, address in addresses.items():
             answer = json.loads(get(address, "/health")[1])
-            reason = answer["reason"] if HOST_WARNING.search(answer["reason"]) else ""
-            assert answer == {"health": "true", "reason": reason}
+            warnings = answer.pop("reason").split(f"; {name} ")
+            assert answer == {"health": "true"}
+            assert [each for each in warnings if each and not HOST_WARNING.search(each)] == []
         found = scrape(addresses[leader])
         assert found["coord_is_leader"] == 1
         assert found["coord_keys"] == 20
