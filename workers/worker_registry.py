@@ -1,5 +1,6 @@
 """The registry of living workers, with their state and the job functions they know."""
 
+import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
 
@@ -11,6 +12,7 @@ from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.version import VERSION
 from coord.workers.jobs.functions import (
     KnownFunctions,
     Wanted,
@@ -22,6 +24,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match
 
+OLDEST_PEER = (0, 4)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
 KINDS_MAX = 16  # kinds of left jobs read per queue
 ITEMS_MAX = 1000  # jobs read per kind
@@ -87,6 +90,18 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     def given_queues(self) -> tuple[str, ...]:
         """The names and patterns of queues that it was given, in order."""
         return self.queue_patterns or self.queues
+
+    @property
+    def version_fault(self) -> str:
+        """Why it cannot run beside this version, and what to do; "" if it can."""
+        release = tuple(map(int, re.findall(r"\d+", self.version)[:2]))
+        if len(release) < len(OLDEST_PEER) or release >= OLDEST_PEER:
+            return ""
+        oldest = ".".join(map(str, OLDEST_PEER))
+        return (
+            f"runs coord {self.version}, and would get jobs, schedules and gates of {VERSION} "
+            f"wrong: stop it, or upgrade it to {oldest} or later"
+        )
 
     def runs(self, queue: str) -> bool:
         """Tell whether it runs the jobs of a queue, also if that has none so far."""

@@ -23,8 +23,7 @@ from coord.client.reserve import may_use_reserve
 from coord.client.session import Session
 from coord.client.settings import Settings, check_blocked
 from coord.client.watch import Watch
-from coord.errors import CoordError, ErrorCode, NotDone, Refused
-from coord.protocol.expansion import expand_all, expansion_bytes
+from coord.errors import ErrorCode, NotDone, Refused
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
     ClaimReply,
@@ -52,8 +51,6 @@ from coord.protocol.requests import (
     WriteOp,
 )
 
-_EXPANSIONS = 256  # after a member has not known ForEach; by then it may have been upgraded
-
 
 class Client(NodeCalls):
     """A client of a cluster, for one event loop. Created by `coord.aio.connect`.
@@ -76,7 +73,6 @@ class Client(NodeCalls):
         self._driver = Driver(settings)
         self._endpoints = settings.endpoints
         self._sessions: set[Session] = set()
-        self._expansions_left = 0
 
     def __await__(self) -> Generator[object, None, Client]:
         yield from self._driver.start().__await__()
@@ -523,20 +519,12 @@ class Client(NodeCalls):
         return await self._driver.write(request, timeout_ms)
 
     async def _write_txn(self, request: Txn, timeout_ms: float | None) -> Any:
-        """Write a transaction; expanded, if a member of an older version cannot decode it."""
-        if self._expansions_left and expansion_bytes((request,)):
-            self._expansions_left -= 1
-            request = expand_all(request)
         try:
             return await self._write(request, timeout_ms)
-        except CoordError as error:
-            is_full = isinstance(error, NotDone) and error.code is ErrorCode.NO_SPACE
-            if is_full and may_use_reserve.get():
-                return await self._driver.write_with_reserve(request, timeout_ms)
-            if error.code is not ErrorCode.MALFORMED or not expansion_bytes((request,)):
+        except NotDone as error:
+            if error.code is not ErrorCode.NO_SPACE or not may_use_reserve.get():
                 raise
-        self._expansions_left = _EXPANSIONS
-        return await self._write(expand_all(request), timeout_ms)
+            return await self._driver.write_with_reserve(request, timeout_ms)
 
     def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._sessions.add(session)

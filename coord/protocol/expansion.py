@@ -1,6 +1,6 @@
 """Defines `ForEach` by the ordinary transaction that it stands for.
 
-Permissions and memory alarms judge this expansion, and members of older versions are sent it.
+Permissions and memory alarms judge this expansion, and a log of an older format stores it.
 """
 
 from collections.abc import Iterable, Iterator

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from structlog.testing import capture_logs
 
 from coord.errors import ErrorCode, Unavailable
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
@@ -42,6 +43,23 @@ async def test_a_worker_is_on_the_roll_for_as_long_as_its_session_lasts() -> Non
         await Registration(client, session, PLACES, lambda: ENTRY, obey_nothing).enter()
         assert await living_workers(client, PLACES) == [ENTRY]
     assert await living_workers(client, PLACES) == []
+
+
+@pytest.mark.parametrize(("version", "waits"), [("0.3.0", True), ("0.4.0", False), ("1.0", False)])
+@in_loop
+async def test_a_worker_takes_no_jobs_beside_one_that_is_too_old(version: str, waits: bool) -> None:
+    client = LocalCluster().client()
+    other = msgspec.structs.replace(ENTRY, name="old", version=version)
+    await client.put(PLACES.workers + b"old", msgspec.json.encode(other))
+    async with client.session() as session:
+        registration = Registration(client, session, PLACES, lambda: ENTRY, obey_nothing)
+        with capture_logs() as logs:
+            entering = asyncio.create_task(registration.enter())
+            await settle()
+        assert entering.done() is not waits
+        assert any("runs coord 0.3.0" in each["event"] for each in logs) is waits
+        await client.delete(PLACES.workers + b"old")
+        assert await entering
 
 
 @in_loop

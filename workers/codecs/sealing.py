@@ -11,7 +11,7 @@ import msgspec
 
 from coord.workers.codecs.chain import Codecs, unblocking
 from coord.workers.jobs.encoded import described
-from coord.workers.jobs.signals import RequiredSeal, Seal
+from coord.workers.jobs.signals import Seal
 
 _EXTENSION = 1
 _EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")
@@ -39,7 +39,7 @@ def sealer(codecs: Codecs | None) -> Seal | None:
     def sealing(packed: bytes) -> Awaitable[bytes]:
         return unblocking(codecs, partial(seal, codecs, packed))
 
-    return RequiredSeal(sealing) if codecs.requires_seal else sealing
+    return sealing
 
 
 def lacks_seal(codecs: Codecs | None, stored: bytes) -> bool:

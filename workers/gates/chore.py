@@ -27,7 +27,6 @@ from coord.workers.gates.released import (
     nothing_arrived,
     pass_released,
 )
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.transitions import unchanged_since
 from coord.workers.steward.chore import Tenure
 
@@ -228,19 +227,13 @@ class Keeper:
         may_open = reading.verdict.holds and not state.is_open_to_all
         if may_open and (not batches or await self._is_needed(state, reading)):
             by, openings = reading.verdict.evidence(), state.openings + 1
-            revision = reading.revision if await self._fixes_members() else 0
+            revision = reading.revision if batches and not self.gate.admit_late else 0
             return GateState(True, now_unix_ms, by, openings=openings, batch_revision=revision)
         if not state.is_open or await self._stays_open(state, reading):
             return None
         emptied = "no job of its queue waits for it" if reading.ready else "its queue is empty"
         by = (emptied if batches else "its condition does not hold any more",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
-
-    async def _fixes_members(self) -> bool:
-        """Tell whether an opening releases only the jobs that wait at that moment."""
-        if self.gate.rearm != "empty" or self.gate.admit_late:
-            return False
-        return await all_know(self.term.client, self.term.places, Feature.BATCH_MEMBERS)
 
     async def _stays_open(self, state: GateState, reading: GateReading) -> bool:
         if self.gate.rearm != "empty":

@@ -245,12 +245,6 @@ def map_leaves(condition: Condition, change: Callable[[Leaf], Leaf]) -> Conditio
     return change(condition)
 
 
-def is_new(leaf: Leaf) -> bool:
-    """Tell whether a steward without `Feature.CONDITIONS` cannot decode a leaf."""
-    is_claimable = isinstance(leaf, QueueSize) and leaf.place == "claimable"
-    return is_claimable or isinstance(leaf, Waited | Drained | PipelineDone)
-
-
 def next_time(condition: Condition, now_unix_ms: int) -> int | None:
     """Return the next time at which the clock alone may change the result, if there is any."""
     times = [leaf.at_unix_ms for leaf in leaves(condition) if isinstance(leaf, Time)]

@@ -8,7 +8,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.chore import forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
-from coord.workers.gates.conditions import is_new, leaves, signal_names_of
+from coord.workers.gates.conditions import leaves, signal_names_of
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
@@ -19,7 +19,6 @@ from coord.workers.gates.gate import (
     encode,
 )
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Kind
@@ -72,16 +71,10 @@ class GateKind(Kind[Gate]):
                 ops.delete(at, prefix=True) for at in (places.gate(name), places.history(name))
             ]
         else:
-            await self._check_storable(new)
+            await check_pipelines_exist(self._client, places.space, leaves(new.condition))
             steps += await self._defining(old, decode(kv.value, GateState) if kv else None, new, by)
         unchanged = ops.modified(places.state(name), "==", kv.mod_revision if kv else 0)
         return Move((unchanged,), tuple(steps))
-
-    async def _check_storable(self, gate: Gate) -> None:
-        space, parts = self._places.space, leaves(gate.condition)
-        if gate.hold_returned or gate.admit_late or any(map(is_new, parts)):
-            await Features(self._client, space).require(Feature.CONDITIONS, f"gate {gate.name!r}")
-            await check_pipelines_exist(self._client, space, parts)
 
     async def _defining(
         self, old: Gate | None, before: GateState | None, gate: Gate, by: str

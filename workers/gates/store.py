@@ -89,7 +89,6 @@ class GateStore:
         Raises:
             Misuse: the gate is invalid or can never open; the message says what is wrong.
             UnknownPipeline: it waits for the id of a pipeline that does not exist.
-            Refused: its condition needs all workers to be upgraded first.
             Contended: there were too many concurrent changes.
         """
         check_gate(gate)

@@ -38,7 +38,6 @@ from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.isolation import explain_denial
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
@@ -65,7 +64,6 @@ _STR = {str}
 
 async def enqueue(site: Site, new: NewJob) -> JobId:
     """Enqueue one job; see `JobStore.enqueue`."""
-    await _require_features(site, (new,))
     failed, waiting = 0, None
     while failed < TRIES_MAX:
         try:
@@ -95,11 +93,6 @@ async def try_enqueue(site: Site, new: NewJob) -> tuple[NewJob, JobId | None]:
         new = limited(new)
     taken = only(unique[0]) if unique else None
     return new, None if taken is None else await _in_place_of(site, new, taken)
-
-
-async def _require_features(site: Site, news: Iterable[NewJob]) -> None:
-    if any(order_limit(new.job) for new in news if new.job.limits):
-        await site.features.require(Feature.ORDER, "a job with an order key")
 
 
 async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
@@ -459,7 +452,6 @@ def _place_like(model: _Placed, at: int, new: NewJob) -> _Placed | None:
 async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
     """Enqueue many jobs in order; see `JobStore.enqueue_many`."""
     batch = _Batch(site, list(news))
-    await _require_features(site, (new for _, new in batch.pending))
     count = len(batch.pending)
     failed = 0
     tries_max = _TRIES_WITH_RECEIPTS if any(new.receipts for _, new in batch.pending) else TRIES_MAX

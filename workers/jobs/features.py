@@ -3,6 +3,9 @@
 Each worker writes ``feature/FEATURE/WORKER`` for every feature of its version, in the transaction
 and under the lease of its registry entry. All workers know a feature if it has as many keys as the
 registry.
+
+This version runs beside the previous release, and no older one. So it asks only about features that
+are newer than that release. The others are still announced, because that release counts them.
 """
 
 from enum import Enum
@@ -15,8 +18,9 @@ from coord.workers.jobs.keys import KeyLayout
 
 
 class Feature(Enum):
-    """Something that workers of the previous release would get wrong."""
+    """Something that workers of the release before it would get wrong."""
 
+    # Since 0.4.0; only announced.
     CONDITIONS = "conditions"  #: gates and stages wait for the same, including new conditions
     SOFT_CANCEL = "soft-cancel"  #: a cancelled pipeline still runs its stages with when="always"
     BATCH_MEMBERS = "batch-members"  #: a batch gate releases only the jobs that wait as it opens

@@ -1,8 +1,7 @@
 """Finding a job by its id: reads every place where it may be, at one revision.
 
 The key of a running job starts with the name of its worker, so the id is not enough. The store
-knows the key to which a job was claimed. Nodes of an older version do not report it; during an
-upgrade, all running jobs of the queue are searched instead.
+knows the key to which a job was claimed.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -11,9 +10,10 @@ from typing import Any
 from attrs import evolve, frozen
 
 from coord.client import ops
+from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
-from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, own_args
 from coord.workers.jobs.keys import QueueKeys
@@ -130,13 +130,9 @@ async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[JobStatus | 
         places = (at.ready, at.later, at.parked, at.dead, at.done)
         reads += [ops.get(place + item) for place in places]
         reads.append(ops.get(site.places.cancel(job_id)))
-    while True:
-        reply = await site.client.txn(success=reads)
-        held, others = reply.replies[: 2 * len(items)], reply.replies[2 * len(items) :]
-        # If the revision is compacted between the two reads, read again.
-        with UntilCompacted():
-            running = await held_keys(site.client, at, items, held, reply.revision)
-            break
+    reply = await site.client.txn(success=reads)
+    held, others = reply.replies[: 2 * len(items)], reply.replies[2 * len(items) :]
+    running = await held_keys(site.client, at, items, held, reply.revision)
     answers = [only(_read(answer)) for answer in others]
     return [
         _found(job_id, at, [*answers[6 * number : 6 * number + 6], running.get(item)])
@@ -205,39 +201,16 @@ async def held_keys(
     answers: Iterable[TxnOpReply],
     revision: int,
 ) -> dict[bytes, KeyValue]:
-    """Return the keys of the running ones among some jobs, by item.
+    """Return the keys of the running ones among some jobs of a queue, by item.
 
-    Args:
-        client: connection for further reads, if the node that answered has an older version.
-        at: the keys of their queue.
-        items: the jobs.
-        answers: the replies to the `held_reads` of each job, in order.
-        revision: the revision of these replies.
+    `answers` are the replies to the `held_reads` of each job, in order.
 
     Raises:
-        Refused: COMPACTED, if the revision was compacted before a further read; nothing was
-            changed.
+        Refused: the member that answered is too old to report claims.
     """
     found: dict[bytes, KeyValue] = {}
-    unsaid: set[bytes] = set()
     for item, answer in zip((item for item in items for _ in range(2)), answers, strict=True):
-        if isinstance(answer, ClaimReply):
-            found.update((item, kv) for kv in answer.kvs if kv.key.startswith(at.held))
-        else:
-            unsaid.add(item)
-    if unsaid:
-        names = ops.get(at.held, prefix=True, keys_only=True, revision=revision)
-        running = await _read_all(client, [names])
-        wanted = [kv.key for kv in running if _item(kv.key) in unsaid]
-        reads = [ops.get(key, revision=revision) for key in wanted]
-        found.update((_item(kv.key), kv) for kv in await _read_all(client, reads))
+        if not isinstance(answer, ClaimReply):
+            raise Refused("a member is too old to find running jobs: upgrade all members first")
+        found.update((item, kv) for kv in answer.kvs if kv.key.startswith(at.held))
     return found
-
-
-async def _read_all(client: KeyStore, reads: list[Range]) -> list[KeyValue]:
-    answers = (await client.txn(success=reads)).replies if reads else ()
-    return [kv for answer in answers if isinstance(answer, RangeReply) for kv in answer.kvs]
-
-
-def _item(key: bytes) -> bytes:
-    return key.rpartition(b"/")[2]

@@ -37,7 +37,6 @@ from coord.workers.jobs.durable import (
 )
 from coord.workers.jobs.enqueue import enqueuing, has_key, limited
 from coord.workers.jobs.errors import SignalRefused, UnknownJob
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.lookup import JobStatus, find
@@ -54,17 +53,6 @@ ISOLATED_START = "own."  # in the start key of a job that shares no name with ot
 
 Seal = Callable[[bytes], Awaitable[bytes]]
 """Applies the codecs of an application to msgpack."""
-
-
-@frozen
-class RequiredSeal:
-    """A Seal without which workers would refuse the signal, so that it is never skipped."""
-
-    _seal: Seal
-
-    def __call__(self, packed: bytes) -> Awaitable[bytes]:
-        """See Seal."""
-        return self._seal(packed)
 
 
 log = structlog.get_logger("workers")
@@ -85,7 +73,7 @@ class _Delivery:
     source: bytes = b""
 
 
-async def encode_signal(site: Site, name: str, value: object, seal: Seal | None) -> bytes:
+async def encode_signal(name: str, value: object, seal: Seal | None) -> bytes:
     """Return the value of a signal as it is stored.
 
     Raises:
@@ -96,15 +84,7 @@ async def encode_signal(site: Site, name: str, value: object, seal: Seal | None)
         packed = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
-    if seal is None:
-        return packed
-    try:
-        if not isinstance(seal, RequiredSeal):
-            await site.features.require(Feature.SIGNALS, "an encoded signal")
-    except Refused as error:  # also for a signaller of 0.3.0, who may not see the workers
-        log.warning("signal stored without codecs", signal=name, why=str(error))
-        return packed
-    return await seal(packed)
+    return packed if seal is None else await seal(packed)
 
 
 async def send_signal(
@@ -160,7 +140,6 @@ async def signal_or_start(
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     enqueuing(site, new)  # an invalid job is refused even if it is not needed this time
-    await site.features.require(Feature.SIGNALS, "a signal that may start a function")
     receipt = _receipt(site, f"{new.queue}:{new.job.unique}", name, idempotency_key)
     delivery = _Delivery(name, SentSignal(value, by), receipt)
     pending = site.places.forwards_of(new.job.unique)

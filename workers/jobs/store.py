@@ -242,7 +242,7 @@ class JobStore:
             Misuse: the name is invalid, or the value cannot be kept.
             MaybeDone: it may have been sent; a repetition is safe only with an idempotency key.
         """
-        stored = await signals.encode_signal(self.site, name, value, self._seal)
+        stored = await signals.encode_signal(name, value, self._seal)
         await signals.send_signal(self.site, _parsed(job_id), name, stored, by, idempotency_key)
 
     @recorded("job", "signal")
@@ -266,12 +266,12 @@ class JobStore:
             The job that has got the signal.
 
         Raises:
-            Refused: a finished job still has the key for its window, 10,000 signals already wait,
-                or a worker of 0.3.0 is running. Nothing was done.
+            Refused: a finished job still has the key for its window, or 10,000 signals already
+                wait. Nothing was done.
             Misuse: the job has no unique key, or it or the signal is invalid.
             MaybeDone: as for `signal`.
         """
-        stored = await signals.encode_signal(self.site, name, value, self._seal)
+        stored = await signals.encode_signal(name, value, self._seal)
         return await signals.signal_or_start(self.site, new, name, stored, by, idempotency_key)
 
     @recorded("job", "retry")

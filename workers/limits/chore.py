@@ -30,7 +30,6 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.bulk_transitions import ROWS_MAX, admit_many, can_admit_many
 from coord.workers.jobs.debounce import is_debounced, release_key
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
@@ -61,7 +60,6 @@ STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission f
 PAGE_JOBS = 256
 _LANES = ""  # in place of a limit's name: there is something to decide
 _CHECK = "/"  # in place of a limit's name: it is time to look for jobs that are stuck
-FEATURES_FRESH_MS = 1_000
 
 log = structlog.get_logger("steward")
 
@@ -115,7 +113,6 @@ class _Admission:
         self._changed = asyncio.Event()
         self._access = QueueAccess(term, mirror, lambda: self._limits.call([_LANES]))
         self._revoker = Revoker(term, timer, mirror, self._access, fence)
-        self._metering = _Metering(term, timer)
         self._is_check_due = False
 
     async def run(self) -> None:
@@ -205,9 +202,7 @@ class _Admission:
             self._changed.clear()
             await self._write(self._permits.revocations())
             freed = await self._prepare(with_check=_CHECK in names)
-            round_ = _Round(
-                self._term, self._mirror, self._fence, self._timer, self._access, self._metering
-            )
+            round_ = _Round(self._term, self._mirror, self._fence, self._timer, self._access)
             is_current = await round_.run(list(dict.fromkeys((*names, *freed))))
             if names != [_CHECK] and not self._mirror.lanes.is_empty:
                 self._check_later()
@@ -225,23 +220,6 @@ class _Admission:
             await asyncio.sleep(0)  # a round that admits nothing has not let other tasks run
 
 
-class _Metering:
-    """Whether workers report the start of jobs; if not, a token is used up at the admission."""
-
-    def __init__(self, term: Tenure, timer: Timer) -> None:
-        self._term = term
-        self._timer = timer
-        self._read_unix_ms = 0
-        self.is_on = False
-
-    async def refresh(self) -> None:
-        """Read it again, unless that was done a moment ago."""
-        now_unix_ms, term = self._timer.now_unix_ms(), self._term
-        if abs(now_unix_ms - self._read_unix_ms) >= FEATURES_FRESH_MS:
-            self.is_on = await all_know(term.client, term.places, Feature.METERED_STARTS)
-            self._read_unix_ms = now_unix_ms
-
-
 class _Round:
     """One decision, at one time, and the steps that carry it out."""
 
@@ -252,10 +230,9 @@ class _Round:
         fence: Compare,
         timer: Timer,
         access: QueueAccess,
-        metering: _Metering,
     ) -> None:
         self._term = term
-        self._access, self._metering, self._backlog = access, metering, mirror.backlog
+        self._access, self._backlog = access, mirror.backlog
         self._alike: dict[tuple[str, tuple[str, ...]], dict[Ticket, KeyValue]] = {}
         """The jobs to admit in bulk, by queue and limits."""
         self._metered: dict[Ticket, tuple[str, ...]] = {}
@@ -281,9 +258,6 @@ class _Round:
         chosen = self._lanes.choose(self._room, ROUND_JOBS)
         self._schedule_refills()  # a token that comes while this round goes on needs another round
         jobs, repairs = await self._read(chosen)
-        limits = {name for _, _, job in jobs.values() for name in job.limits}
-        if any(map(self._usage.has_rate, limits)):
-            await self._metering.refresh()
         self._now_unix_ms = self._timer.now_unix_ms()
         self._rooms.clear()  # rules may have changed during the read
         places, moves = self._term.places, self._admissions(chosen, jobs, repairs)
@@ -342,7 +316,7 @@ class _Round:
                     continue
                 guards = unchanged(job.limits, queue)
                 admit = partial(admit_if, places, job_id, kv, job, guards, gated=not access.is_open)
-                if self._metering.is_on and has_rate(job.limits):
+                if has_rate(job.limits):
                     with suppress(Misuse):  # a job of the maximum size has no room for the mark
                         moves[ticket] = admit(metered=True)
                         self._metered[ticket] = job.limits

@@ -101,6 +101,8 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
     yield from version_findings("workers", versions)
     for worker in overview.workers:
         about = f"worker {worker.name}"
+        if worker.version_fault:
+            yield error(about, worker.version_fault)
         yield from (warning(about, text) for text in worker.warnings)
         if worker.ending:
             yield note(about, f"was asked to {worker.ending}; it holds {worker.held} jobs")

@@ -1,39 +1,16 @@
 """Decides how a pipeline is cancelled: softly, so that it still cleans up, or hard.
 
-A soft cancel spares the stages with when="always". Workers of an older version know only the hard
-one, and would drop the jobs of these stages.
+A soft cancel spares the stages with when="always".
 """
-
-import structlog
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.protocol.requests import Put
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import StageState, decode_pipeline, decode_run
 from coord.workers.pipelines.stops import cancel_steps
-
-NOT_SOFT = " (a hard cancel, because a worker of an older version is running)"
-
-log = structlog.get_logger("pipelines")
-
-
-async def cancelling(
-    client: KeyStore, places: PipelineKeys, pipeline: str, reason: str, *, hard: bool
-) -> tuple[Put, ...]:
-    """Return the operations that cancel a pipeline; they need the condition that it lives."""
-    if not hard and not await all_know(client, places.space, Feature.SOFT_CANCEL):
-        hard = True
-        kv = only(await client.get(places.run(pipeline)))
-        run = None if kv is None else decode_run(kv.value)
-        if run is not None and any(at.when == "always" for at in run.stages.values()):
-            log.warning("cancelled without cleaning up: upgrade all workers", pipeline=pipeline)
-            reason += NOT_SOFT
-    return cancel_steps(places, pipeline, reason, hard=hard)
 
 
 async def replacing(
@@ -50,7 +27,7 @@ async def replacing(
         reason += ", and its clean-up still waited at the next due time"
         unchanged = ops.modified(live.key, "==", live.mod_revision)
         return Move((unchanged,), cancel_steps(places, pipeline, reason, hard=True))
-    steps = await cancelling(client, places, pipeline, reason, hard=hard)
+    steps = cancel_steps(places, pipeline, reason, hard=hard)
     return Move((ops.exists(places.run(pipeline)),), steps)
 
 

@@ -21,7 +21,6 @@ from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import refuse_seconds, with_fixed_times
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.errors import QuotaExceeded
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.quota_usage import refuse_if_full
@@ -54,8 +53,6 @@ async def start(
         check_name("once", once)
     await check_gates(site.client, site.places, pipeline)
     if info is not None:
-        what = "a pipeline with a due time or parameters"
-        await Features(site.client, site.places).require(Feature.RUNS, what)
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
     elif pipeline.has_run_times:
         detail = f"pipeline {pipeline.name!r} waits for a RunTime: give a due time, or schedule it"
@@ -77,20 +74,15 @@ async def start(
 
 
 async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -> None:
-    """Refuse a valid pipeline whose gates or order keys would not work in this space.
+    """Refuse a valid pipeline whose gates would not work in this space.
 
     Raises:
-        Refused: a worker of an older version is running, which could not read the pipeline.
         UnknownPipeline: a gate waits for the id of a pipeline that does not exist.
         Misuse: a gate has a time in seconds.
     """
     for stage in pipeline.stages:
         refuse_seconds(f"stage {stage.name!r}", stage.gate)
-    if any(call.order for stage in pipeline.stages for call in stage.calls):
-        await Features(client, places).require(Feature.ORDER, "a job with an order key")
     if leaves := pipeline.store_leaves:
-        what = "a stage that waits for a queue, a job or another pipeline"
-        await Features(client, places).require(Feature.CONDITIONS, what)
         await check_pipelines_exist(client, places, leaves)
 
 

@@ -39,7 +39,6 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waits import time_limit
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
-from coord.workers.pipelines.cancellation import cancelling
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.keys import PipelineKeys
@@ -56,6 +55,7 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.pipelines.unique_keys import stages_holding_keys
 
 LIST_PIPELINES = 100
@@ -107,7 +107,6 @@ class PipelineStore:
         Raises:
             Misuse: it cannot run; the message says what is wrong. Nothing was started or stored.
             UnknownPipeline: a stage waits for the id of a pipeline that does not exist.
-            Refused: a gate needs all workers to be upgraded first.
             QuotaExceeded: a quota over one of its queues is full; nothing was started.
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
@@ -245,7 +244,6 @@ class PipelineStore:
             pipeline: the id of the pipeline.
             reason: a text for people.
             hard: stop the stages with when="always" too; this can follow a cancel without it.
-                While a worker of an older version runs, every cancel is hard; its reason says so.
 
         Raises:
             PipelineEnded: it has already ended.
@@ -253,7 +251,7 @@ class PipelineStore:
         """
         user = await user_of(self.site.client)
         said = (reason or "cancelled") + (f", by {user}" if user else "")
-        steps = await cancelling(self.site.client, self.places, _checked(pipeline), said, hard=hard)
+        steps = cancel_steps(self.places, _checked(pipeline), said, hard=hard)
         await self._write_if_running(pipeline, *steps)
 
     @recorded("pipeline", is_rare=True)

@@ -27,7 +27,7 @@ from coord.workers.pipelines.start import first_run
 from coord.workers.schedules.calendar import as_stored, check_calendar
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
-from coord.workers.schedules.times import CRON_FIELDS, anchor_of, check_line, debian_line, find_zone
+from coord.workers.schedules.times import CRON_FIELDS, check_line, find_zone
 
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
@@ -98,15 +98,6 @@ def check_rule(rule: Rule) -> None:
             _within("anchor_unix_ms", rule.anchor_unix_ms, 0, UNIX_MS_MAX)
         case Once():
             _within("at_unix_ms", rule.at_unix_ms, 1, UNIX_MS_MAX)
-
-
-def is_new_rule(rule: Rule) -> bool:
-    """Tell whether a steward without `Feature.CALENDARS` would find other due times."""
-    return (
-        rule.calendar is not None
-        or (isinstance(rule, Cron) and debian_line(rule.line) != rule.line)
-        or (isinstance(rule, Every) and anchor_of(rule) != rule.anchor_unix_ms)
-    )
 
 
 @lru_cache(maxsize=REMEMBERED)

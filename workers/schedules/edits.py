@@ -25,13 +25,11 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.order import order_limit
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.start import check_gates
-from coord.workers.schedules.checks import check_schedule, decode_schedule, is_new_rule
+from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import after_edit
 from coord.workers.schedules.schedule import (
@@ -133,22 +131,12 @@ class EditContext:
 
         Raises:
             Misuse: its rule is new, and never due.
-            Refused: it needs all workers to be upgraded first.
         """
         # A calendar may end a schedule that exists.
         if old is None or msgspec.structs.replace(old.rule, calendar=new.rule.calendar) != new.rule:
             self.check_ever_due(new)
-        features = Features(self.client, self.places.space)
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline)
-        elif order_limit(new.job):
-            await features.require(Feature.ORDER, "a job with an order key")
-        if new.params or new.deadlines or (new.pipeline and new.pipeline.has_run_times):
-            await features.require(
-                Feature.RUNS, "a schedule with parameters, deadlines or a RunTime"
-            )
-        if is_new_rule(new.rule):
-            await features.require(Feature.CALENDARS, f"the rule of schedule {new.name!r}")
 
     async def undo(
         self, name: str, to: int | None, by: str, why: str, revision: int | None = None

@@ -34,7 +34,6 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.encoded import is_encoded
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import plain_params
@@ -271,9 +270,6 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
         if not times:
             return []
-        if new.max_running or new.only or new.params:
-            what = "a backfill that does not simply start all its runs at once"
-            await Features(desk.client, desk.places.space).require(Feature.RUNS, what)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
         if (await desk.client.txn(guards, [ops.put(key, encode(new))])).succeeded:

@@ -30,9 +30,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.bulk_transitions import ROWS_MIN, end_many
 from coord.workers.jobs.events import emit_job_end
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import RESULT_BYTES_MAX
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.states import State
@@ -350,15 +348,8 @@ class Committer:
         return result
 
     async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
-        """Write the missing pages of a result; bury the job if a worker could not read them."""
+        """Write the missing pages of a result."""
         held = entry.held
-        if not (entry.drafts or await all_know(self._client, self._places, Feature.PAGED_RESULTS)):
-            cause = (
-                f"the result cannot be kept: a list of more than {RESULT_BYTES_MAX} bytes needs "
-                "all workers to be upgraded first, and a worker of an older version is running"
-            )
-            entry.verdict = dead_letter(held, cause, self._worker, self._timer.now_unix_ms())
-            return
         prefix = result_pages_prefix(self._places, held)
         entry.drafts = entry.drafts or 0
         for number in range(entry.drafts, len(pages)):
@@ -498,7 +489,7 @@ def _left(entries: Iterable[_Entry]) -> Iterator[tuple[str, Wanted]]:
     """Yield the queue and requirements of each job that now waits for a worker that can run it."""
     for entry in entries:
         verdict, held = entry.verdict, entry.held
-        if isinstance(verdict, Leave) and not verdict.is_for_all:
+        if isinstance(verdict, Leave):
             yield held.id.queue, verdict.wanted
 
 

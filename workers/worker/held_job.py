@@ -196,8 +196,7 @@ class Leave:
 
     Attributes:
         wanted: what a worker needs to run it.
-        is_for_all: whether to return it to the queue after a while, for workers that do not publish
-            which functions they know.
+        is_for_all: has no effect; programs of 0.2.0 may pass it.
     """
 
     wanted: Wanted

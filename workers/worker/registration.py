@@ -12,9 +12,10 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waits import until_gone, while_kept
-from coord.workers.jobs.features import announcing
+from coord.workers.jobs.features import Feature, all_know, announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
@@ -65,7 +66,7 @@ class Registration:
         self._revision = 0
 
     async def enter(self) -> bool:
-        """Register; waits while another living worker has the same name.
+        """Register; waits while a living worker has the same name, or is too old to work beside.
 
         Returns:
             True.
@@ -73,6 +74,7 @@ class Registration:
         Raises:
             SessionLost: the session ended first.
         """
+        await self._outlive_old_workers()
         try:
             return await self._enter()
         except Unavailable as error:
@@ -82,6 +84,18 @@ class Registration:
         log.warning("no space to keep its job functions beyond its end", worker=self._name)
         self._application = ""
         return await self._enter()
+
+    async def _outlive_old_workers(self) -> None:
+        # Counting is cheap, and every release since 0.4.0 announces this feature.
+        if await all_know(self._client, self._places, Feature.ORDER):
+            return
+        found, revision = await read_all(self._client, self._places.workers, prefix=True)
+        for kv in found.values():
+            if (other := read_entry(kv.value)) and other.version_fault:
+                about = {"worker": self._name, "other": other.name, "host": other.host}
+                log.error(f"takes no jobs while another worker {other.version_fault}", **about)
+                gone = until_gone(self._client, kv.key, kv.create_revision, revision)
+                await while_kept(self._session, gone)
 
     async def _enter(self) -> bool:
         while True:

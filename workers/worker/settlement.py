@@ -248,7 +248,7 @@ def _waiting(
     if isinstance(verdict, Leave):
         return leave(
             places, held.id, held.job, worker, held.token, held.attempt,
-            "" if verdict.is_for_all else verdict.wanted.kind, now_unix_ms,
+            verdict.wanted.kind, now_unix_ms,
         )  # fmt: skip
     if isinstance(verdict, RetryLater):
         return retry(

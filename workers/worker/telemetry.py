@@ -212,7 +212,7 @@ def log_verdict(
         cause, again = headline(verdict.attempt.cause), _at(verdict.due_unix_ms)
         log.warning("attempt failed", state=State.LATER.value, **about, again_at=again, cause=cause)
     elif isinstance(verdict, Leave):
-        state = State.LATER if verdict.is_for_all else State.PARKED
+        state = State.PARKED
         log.warning("left to other workers", state=state.value, **about, cause=verdict.wanted.why)
     elif not isinstance(verdict, PutBack):
         again = _at(verdict.due_unix_ms)

@@ -90,9 +90,7 @@ class UnrunnableJobs:
         others = await self._who_may_run(held.id.queue, wanted, 0.0 if may_be_mistake else FRESH_S)
         if may_be_mistake and not others:
             return dead_letter(held, why, self._worker, self._timer.now_unix_ms())
-        # Workers of older versions do not publish their functions and only take jobs from the queue
-        # itself.
-        return Leave(wanted, is_for_all=any(other.known is None for other in others))
+        return Leave(wanted)
 
     async def _who_may_run(self, queue: str, wanted: Wanted, age_s: float) -> list[WorkerFunctions]:
         """Return the other workers that can or may run such a job, known for at most `age_s`."""

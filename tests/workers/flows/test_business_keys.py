@@ -191,10 +191,6 @@ def test_signal_or_start_says_why_it_cannot() -> None:
         ]:
             with pytest.raises(Misuse, match=why):
                 app.signal_or_start(call, "comment")
-        kit.client.put("coord/worker/old")
-        with pytest.raises(Refused, match="upgraded"):
-            digests.comment("a")
-        kit.client.delete("coord/worker/old")
         digests.comment("a")
         kit.advance(minutes=1)
         with pytest.raises(Refused, match="still reserved"):

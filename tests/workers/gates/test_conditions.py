@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.workers import (
     AnyOf,
     Drained,
@@ -132,10 +132,6 @@ def test_conditions_that_cannot_work_are_refused(shop: Shop, kit: Kit) -> None:
         shop.app.gates.set(Gate("g", AnyOf((Drained("q"), Signal("go"))), "q"))
     with pytest.raises(UnknownPipeline):
         shop.app.gates.set(Gate("g", PipelineDone("0" * 20)))
-    kit.client.put(shop.app.places.workers + b"of-the-previous-release")
-    for condition in (Waited("q", 1), Drained("q"), QueueSize("q", 1, "claimable")):
-        with pytest.raises(Refused, match="upgraded first"):
-            shop.app.gates.set(Gate("g", condition))
     assert shop.app.gates.list() == []
     shop.app.gates.set(Gate("g", QueueSize("q", 1)))
 

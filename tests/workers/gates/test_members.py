@@ -86,11 +86,8 @@ def test_a_job_that_was_still_delayed_is_no_member(shop, limits):
     assert shop.ran == [2]
 
 
-@pytest.mark.parametrize("has_old_worker", [False, True])
-def test_later_jobs_join_on_request_and_beside_an_older_worker(shop, has_old_worker):
-    if has_old_worker:
-        shop.kit.client.put(shop.app.places.workers + b"of-the-previous-release")
-    gate = Gate("g", Signal("go"), "q", "empty", admit_late=not has_old_worker)
+def test_later_jobs_join_on_request(shop):
+    gate = Gate("g", Signal("go"), "q", "empty", admit_late=True)
     shop.app.gates.set(gate)
     shop.app.limits.set("slow", Limit(rate=1, period_ms=60_000))
     shop.app.enqueue_many(shop.send.options(limits=("slow",)).call(number) for number in (0, 1))

@@ -1,20 +1,11 @@
 """Jobs that move in bulk leave the same keys as jobs that move one by one."""
 
-import random
-from functools import partial
 from typing import Any
 
-import msgspec
 import pytest
 
-from coord.client.client import Client
-from coord.client.settings import Settings
-from coord.errors import ErrorCode
 from coord.protocol.expansion import expand, expansion_bytes
-from coord.protocol.frames import WriteFrame
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Invalid
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs import enqueue
@@ -100,28 +91,3 @@ async def test_an_admission_in_bulk_yields_to_what_came_first(
         admitted = ids[1:21] if race == "cancel" else ids[:3]
         assert await world.items(world.q.ready) == [each.item for each in admitted]
         assert await world.items(PLACES.admitted("a")) == admitted
-
-
-class OldNode(InstantNode):
-    """Refuses ForEach, as members of 0.3.0 do."""
-
-    refusals = 0
-
-    def apply(self, frame: WriteFrame) -> Any:
-        if expansion_bytes(frame.ops):
-            self.refusals += 1
-            frame = msgspec.structs.replace(frame, ops=(Invalid(ErrorCode.MALFORMED),))
-        return super().apply(frame)
-
-
-@in_loop
-async def test_an_old_member_is_sent_expansions_after_its_first_refusal() -> None:
-    node, address = OldNode(lambda: 1), "tcp://127.0.0.1:1"
-    dialer = partial(InstantDialer, {address: node})
-    settings = Settings(endpoints=(address,), make_dialer=dialer, draw=random.randint)
-    async with Client(settings) as client:
-        store, news = JobStore(client), [NewJob("mail", Job("f"))] * 5
-        ids = await store.enqueue_many(news) + await store.enqueue_many(news)
-        kvs = (await client.get(AT.ready, prefix=True)).kvs
-    assert [kv.key for kv in kvs] == [AT.ready + each.item.encode() for each in ids]
-    assert node.refusals == 1

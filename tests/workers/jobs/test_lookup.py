@@ -4,8 +4,10 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
 import msgspec
+import pytest
 
-from coord.protocol.requests import Compact, Compare, Range, TxnOp, TxnReply
+from coord.errors import Refused
+from coord.protocol.requests import Compare, Range, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob
@@ -28,25 +30,6 @@ class OlderNode(LocalClient):
             for op in success
         ]
         return await super().txn(compare, known, failure)
-
-
-class Overtaken(OlderNode):
-    """Finds the past compacted, the first time it reads it."""
-
-    is_overtaken = False
-
-    async def txn(
-        self,
-        compare: Iterable[Compare] = (),
-        success: Iterable[TxnOp] = (),
-        failure: Iterable[TxnOp] = (),
-    ) -> TxnReply:
-        success = list(success)
-        if not self.is_overtaken and any(isinstance(op, Range) and op.revision for op in success):
-            self.is_overtaken = True
-            newer = await self.put("something else")
-            self.cluster.write(Compact(newer.revision))
-        return await super().txn(compare, success, failure)
 
 
 class Counting(LocalClient):
@@ -73,17 +56,6 @@ async def held(store: JobStore, client: LocalClient) -> AsyncIterator[JobId]:
     async with client.session() as session:
         await client.claim(at.ready, at.held_by("w"), session.lease)
         yield job_id
-
-
-@in_loop
-async def test_a_running_job_is_found_although_compaction_overtakes_the_search() -> None:
-    client = Overtaken(LocalCluster())
-    store = JobStore(client, timer=HandTimer())
-    async with held(store, client) as job_id:
-        found = await store.find(job_id)
-    assert client.is_overtaken
-    assert found is not None
-    assert (found.state, found.worker) == (State.HELD, "w")
 
 
 @in_loop
@@ -114,14 +86,12 @@ async def test_a_running_job_is_found_by_one_key_however_many_run_beside_it() ->
 
 
 @in_loop
-async def test_a_running_job_is_found_at_nodes_of_an_older_version() -> None:
+async def test_a_member_that_reports_no_claims_is_refused_not_believed() -> None:
     client = OlderNode(LocalCluster())
     store = JobStore(client, timer=HandTimer())
     async with held(store, client) as job_id:
-        found = await store.find(job_id)
-        assert found is not None
-        assert (found.state, found.worker) == (State.HELD, "w")
-        assert await store.find(JobId("mail", "4" + "0" * 20)) is None
+        with pytest.raises(Refused, match="upgrade all members"):
+            await store.find(job_id)
 
 
 @in_loop

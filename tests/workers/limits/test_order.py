@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
@@ -12,7 +12,6 @@ from coord.workers import (
     Flow,
     ForEach,
     Job,
-    JobStore,
     Kit,
     Limit,
     NoRetry,
@@ -26,7 +25,6 @@ from coord.workers import (
     template,
 )
 from coord.workers.jobs import order
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
 
@@ -180,18 +178,6 @@ def test_a_durable_function_keeps_its_key_while_it_sleeps_and_cannot_wait_for_it
 def test_what_makes_no_sense_is_refused_when_it_is_declared(options):
     with pytest.raises(Misuse, match=r"order key|on_dead"):
         App().job(**options())
-
-
-@in_loop
-async def test_no_job_with_a_key_is_enqueued_beside_an_older_worker():
-    world = JobWorld()
-    await world.client.put(world.places.workers + b"old", b"")
-    store = JobStore(world.client)
-    with pytest.raises(Refused, match="upgraded first"):
-        await store.enqueue("q", ORDERED)
-    with pytest.raises(Refused, match="upgraded first"):
-        await store.enqueue_many([NewJob("q", Job("f")), NewJob("q", ORDERED)])
-    assert await world.items(world.q.prefix) == []
 
 
 @in_loop

@@ -119,17 +119,6 @@ async def test_a_new_steward_does_not_count_the_wait_of_a_job_that_has_just_star
 
 
 @in_loop
-async def test_beside_an_older_worker_a_token_is_used_at_the_admission():
-    async with at_work(JobWorld(), AdmissionChore) as world:
-        await world.client.put(world.places.workers + b"old", b"")
-        await _set(world, rate=1)
-        await _enqueue(world, 2)
-        assert await world.claim()
-        await world.advance(1_000)
-        assert await _ready(world) == 1
-
-
-@in_loop
 async def test_a_pause_takes_back_the_slot_and_the_token_of_a_ready_job():
     async with at_work(JobWorld(), AdmissionChore) as world:
         await _set(world, concurrency=1, rate=1, period_ms=3_600_000)

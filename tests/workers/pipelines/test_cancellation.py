@@ -93,16 +93,6 @@ def test_a_clean_up_that_fails_after_a_cancel_fails_the_pipeline(shop: Shop, kit
     assert kit.pipelines.status(made).cause.startswith("enough; then stage release failed: ")
 
 
-def test_beside_a_worker_of_the_previous_release_a_cancel_is_hard_and_says_so(
-    shop: Shop, kit: Kit
-) -> None:
-    kit.client.put(old := shop.app.places.workers + b"old")
-    kit.pipelines.cancel(made := kit.pipelines.start(_training(shop)))
-    kit.client.delete(old)
-    assert shop.states(made).endswith("cancelled")
-    assert "a worker of an older version" in kit.pipelines.status(made).cause
-
-
 @pytest.mark.parametrize(
     ("hard", "gate", "ran"),
     [

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.client.ops import Text
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.protocol.requests import Compact, Compare, Put, TxnOp, TxnReply
 from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
@@ -173,15 +173,6 @@ def _waiting(gate: Condition) -> Pipeline:
 async def test_a_gate_that_can_never_hold_is_refused(gate: Condition, said: str) -> None:
     with pytest.raises(Misuse, match=said):
         await PipelineWorld().store.start(_waiting(gate))
-
-
-@in_loop
-async def test_it_is_refused_while_a_worker_of_the_previous_release_lives() -> None:
-    world = PipelineWorld()
-    await world.client.put(world.places.workers + b"old")
-    with pytest.raises(Refused, match="upgraded first"):
-        await world.store.start(_waiting(QueueSize("q", 1)))
-    await world.store.start(_waiting(Signal("go")))
 
 
 async def _enqueue(world: PipelineWorld, count: int = 1) -> JobId:

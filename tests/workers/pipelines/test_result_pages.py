@@ -288,18 +288,6 @@ async def test_a_claim_that_ends_midway_leaves_no_page() -> None:
 
 
 @in_loop
-async def test_a_large_list_is_refused_beside_an_older_worker() -> None:
-    world = PipelineWorld()
-    await world.client.put(world.places.workers + b"old", b"{}")
-    async with world.steward():
-        made = await world.store.start(FAN_OUT)
-        await (await _Scanner.claim(world)).finish(LONG)
-    (failure,) = [each async for each in world.store.failures(made, "scan")]
-    assert "upgraded first" in failure.cause
-    assert await _pages(world, made) == 0
-
-
-@in_loop
 async def test_a_missing_page_fails_the_stage() -> None:
     world = PipelineWorld()
     async with world.steward():

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.testing.local import LocalCluster
 from coord.workers import Gate, JobStore, Limit, ScheduleStore, Signal
 from coord.workers.app.catalog import read_catalog
@@ -44,9 +44,3 @@ def test_a_calendar_leaves_out_the_same_days(jobs):
     rule = asyncio.run(ScheduleStore(jobs.client).find("morning")).schedule.rule
     found = dues(rule, 0, parse_time("2027-01-08"))
     assert [*map(iso, found)] == ["2027-01-05T09:00:00Z", "2027-01-07T09:00:00Z"]
-
-
-def test_a_calendar_is_refused_while_a_worker_would_ignore_it(jobs):
-    asyncio.run(jobs.client.put(jobs.places.workers + b"old", b"{}"))
-    with pytest.raises(Refused, match="upgraded first"):
-        asyncio.run(ScheduleStore(jobs.client).edit("morning", last_day="2098-01-01"))

@@ -8,7 +8,7 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers.schedules.calendar import Calendar, as_stored
-from coord.workers.schedules.checks import check_rule, is_new_rule
+from coord.workers.schedules.checks import check_rule
 from coord.workers.schedules.schedule import Cron, Every, Once, rule_of
 from coord.workers.schedules.times import debian_line, dues, iso, parse_time, previous_due
 from coord.workers.views.schedule_text import rule_words
@@ -62,8 +62,6 @@ def test_a_given_zone_is_used_or_refused():
     assert _times(rule_of(Cron("0 7 * * *"), "Asia/Tokyo"), "2027-01-01", 1) == ["01-01T07:00"]
     daily = rule_of(timedelta(days=1), "Asia/Tokyo")
     assert iso(next(dues(daily, parse_time("2027-01-01"), 2**63))) == "2027-01-01T15:00:00Z"
-    assert is_new_rule(daily)
-    assert not is_new_rule(rule_of(timedelta(minutes=5), "Asia/Tokyo"))
     with pytest.raises(Misuse, match="the rule has Europe/Rome"):
         rule_of(Cron("0 7 * * *", "Europe/Rome"), "Asia/Tokyo")
 

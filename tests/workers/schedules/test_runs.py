@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse
 from coord.workers import (
     AllOf,
     App,
@@ -220,13 +220,3 @@ def test_a_run_without_a_stored_outcome_is_looked_up(kit: Kit, nightly: Nightly)
     kit.client.delete("coord/group/@run/", prefix=True)  # as if 0.3.0 had ended them
     kit.pipelines.remove(kit.schedules.runs("nightly")[0].id)
     assert nightly.states() == "8:unknown 9:done"
-
-
-def test_what_an_older_worker_would_get_wrong_is_refused(kit: Kit, nightly: Nightly) -> None:
-    nightly.declare()
-    kit.client.put("coord/worker/old", "")
-    with pytest.raises(Refused, match="upgraded"):
-        nightly.declare(finish_by="07:00")
-    with pytest.raises(Refused, match="upgraded"):
-        kit.schedules.start_backfill("nightly", "2026-01-06")
-    assert len(kit.schedules.start_backfill("nightly", "2026-01-06", max_running=0)) == 2

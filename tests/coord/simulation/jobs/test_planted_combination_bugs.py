@@ -6,14 +6,16 @@ from typing import Any
 
 import pytest
 
+from coord.errors import Misuse
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.run import run_seed
 from coord.workers.gates import chore, condition_reads, released
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.jobs import order
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.transitions import Move, admit_if
+from coord.workers.limits import chore as admission
 from coord.workers.limits import queue_access
-from coord.workers.limits.chore import _Metering
 from coord.workers.limits.revoker import Revoker
 from coord.workers.pipelines import job_explanation
 from coord.workers.schedules import deadlines
@@ -66,13 +68,15 @@ def _admitted_jobs_leave_their_batch(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(released, "in_line_since", lambda kv, _: kv.create_revision)
 
 
-async def _nothing(*_: object) -> None:
-    """Do nothing."""
-
-
 def _rate_binds_admissions(patch: pytest.MonkeyPatch) -> None:
     """Tokens are spent on jobs that no worker has room for, which then start together."""
-    patch.setattr(_Metering, "refresh", _nothing)
+
+    def too_large_for_the_mark(*args: Any, metered: bool = False, **options: Any) -> Move:
+        if metered:
+            raise Misuse("no room")
+        return admit_if(*args, **options)
+
+    patch.setattr(admission, "admit_if", too_large_for_the_mark)
 
 
 def _restart_needs_no_token(patch: pytest.MonkeyPatch) -> None:
