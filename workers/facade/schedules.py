@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Unpack, cast
 from zoneinfo import ZoneInfo
 
 from attrs import evolve
@@ -16,6 +16,7 @@ from coord.workers.facade.stores import Stores
 from coord.workers.jobs.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
+from coord.workers.schedules.setting_types import ScheduleSettings
 
 if TYPE_CHECKING:
     from coord.workers.manifest.store import ManifestStore
@@ -36,7 +37,7 @@ class Schedules(Stores):
         by: str = "",
         why: str = "",
         overwrite: bool = False,
-        **settings: Any,
+        **settings: Unpack[ScheduleSettings],
     ) -> int:
         """Enqueue a call, or start a pipeline, whenever it is due.
 
@@ -78,7 +79,7 @@ class Schedules(Stores):
         manifests = await self._manifests()
         kind, why = manifests.schedules, why or settings.get("note", "")
         stated = checked_settings(
-            {each: settings[each] for each in settings if each not in OF_THE_EDIT}
+            {each: value for each, value in settings.items() if each not in OF_THE_EDIT}
         )
         if again := stated.keys() & {"cron", "every_ms", "at", "job", "args", "pipeline"}:
             detail = f"schedule {name}: {min(again)} is given by `when` or `call` already"
@@ -91,11 +92,24 @@ class Schedules(Stores):
         return (await kind.desk.read(name))[1]
 
     def schedule(
-        self, name: str, when: When, call: Call[Any] | JobType[..., Any] | Pipeline, **settings: Any
+        self,
+        name: str,
+        when: When,
+        call: Call[Any] | JobType[..., Any] | Pipeline,
+        *,
+        zone: str | ZoneInfo = "UTC",
+        by: str = "",
+        why: str = "",
+        overwrite: bool = False,
+        **settings: Unpack[ScheduleSettings],
     ) -> int:
         """Enqueue a call whenever it is due, blocking; see `schedule_async`."""
         refuse_in_body("app.schedule()")
-        return self.wait(self.schedule_async(name, when, call, **settings))
+        return self.wait(
+            self.schedule_async(
+                name, when, call, zone=zone, by=by, why=why, overwrite=overwrite, **settings
+            )
+        )
 
     @contextmanager
     def applying(

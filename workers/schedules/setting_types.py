@@ -1,0 +1,60 @@
+"""The settings of `app.schedule`, for editors and type checkers; `settings.py` checks them."""
+
+from collections.abc import Mapping, Sequence
+from datetime import date, datetime, time
+from typing import Literal, TypedDict
+
+from coord.aliases import Duration
+from coord.workers.jobs.job import Backoff
+from coord.workers.jobs.order import Order
+from coord.workers.schedules.calendar import Calendar
+from coord.workers.schedules.schedule import CatchUp, Overlap
+
+
+class ScheduleSettings(TypedDict, total=False):
+    """All settings of a schedule except for when it is due and what it starts."""
+
+    anchor: datetime | str
+    calendar: Calendar | Mapping[str, object] | None
+    first_day: date | str | None
+    last_day: date | str | None
+    exclude: Sequence[date | str] | date
+    holidays: str
+    working_days: bool
+
+    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow"]
+    hard_cancel: bool
+    catch_up: CatchUp | Literal["all", "latest"]
+    catch_up_window: Duration
+    catch_up_ms: int
+    jitter: Duration
+    jitter_ms: int
+    paused: bool
+    note: str
+
+    params: Mapping[str, object]
+    start_by: Duration | time | str
+    finish_by: Duration | time | str
+    keep_runs: int
+
+    queue: str
+    priority: int
+    expires_after: Duration
+    expires_after_ms: int
+    expires_ms: int
+    max_attempts: int
+    attempts_max: int
+    backoff: Backoff
+    soft_limit: Duration
+    soft_limit_ms: int
+    hard_limit: Duration
+    hard_limit_ms: int
+    total_limit: Duration
+    total_limit_ms: int
+    result_ttl: Duration
+    result_ttl_ms: int
+    order: Order | str | None
+    limits: Sequence[str]
+    tags: Sequence[str]
+    group: str
+    headers: Mapping[str, str]
