@@ -5,6 +5,7 @@ use the name without the unit, and pass a `timedelta` or a number of seconds. `a
 for the names; the rest applies it:
 
     to_ms, to_seconds        in a function that declares both arguments
+    warns_of_bare_ms         to such a function, if it takes milliseconds by position
     Aliases                  to `**options`
     AliasedMeta, aliased     to the fields of a msgspec struct or an attrs class
     from_data                to the contents of a file or a request
@@ -14,6 +15,7 @@ import functools
 import inspect
 import math
 import re
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import Any, TypeAlias, TypeVar, cast
@@ -23,6 +25,7 @@ import msgspec.inspect
 
 from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse
+from coord.unit_warning import warn_of_bare_ms
 
 Duration: TypeAlias = timedelta | float
 """A `timedelta`, or a number of seconds."""
@@ -31,6 +34,7 @@ ALIAS: Any = ...
 """The default of a field that declares an alias to type checkers."""
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
 N = TypeVar("N", bound=float | None)
 
 _IRREGULAR = {
@@ -133,6 +137,37 @@ def _given_twice(name: str) -> Misuse:
     return Misuse(f"{name} is given twice, in two spellings", ErrorCode.INVALID_OPTION)
 
 
+def warns_of_bare_ms(function: F) -> F:
+    """Let a function warn of milliseconds by position, if it has a keyword for seconds.
+
+    A wrapper is judged by the function that it wraps. Other functions are returned as they are.
+    """
+    code = inspect.unwrap(function).__code__
+    keywords = code.co_varnames[code.co_argcount : code.co_argcount + code.co_kwonlyargcount]
+    positions = [
+        (at, str(alias_of(name)))
+        for at, name in enumerate(code.co_varnames[: code.co_argcount])
+        if unit_of(name) == "ms" and alias_of(name) in keywords
+    ]
+    if not positions:
+        return function
+    [(at, keyword)] = positions
+    called = function.__qualname__.removesuffix(".__init__")
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if at < len(args):
+            warn_of_bare_ms(called, keyword, args[at], sys._getframe(1))
+        return function(*args, **kwargs)
+
+    async def call_async(*args: Any, **kwargs: Any) -> Any:
+        if at < len(args):
+            warn_of_bare_ms(called, keyword, args[at], sys._getframe(1))
+        return await function(*args, **kwargs)
+
+    wrapper = call_async if inspect.iscoroutinefunction(function) else call
+    return cast("F", functools.wraps(function)(wrapper))
+
+
 class Aliases:
     """The standard spellings of some fields.
 
@@ -172,12 +207,19 @@ class Aliases:
             resolved[name] = value if convert is None or value is None else convert(key, value)
         return resolved
 
-    def resolve_positional(self, given: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return positional arguments with each `timedelta` in the unit of its field."""
+    def resolve_positional(self, cls: type, given: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return a constructor's positional arguments with each `timedelta` in its field's unit.
+
+        Bare milliseconds stay, and the caller of that constructor is warned.
+        """
         for at in self._positions:
-            if at < len(given) and isinstance(given[at], timedelta):
-                name = self._names[at]
+            if at >= len(given):
+                break
+            name = self._names[at]
+            if isinstance(given[at], timedelta):
                 given = (*given[:at], self._converters[name](name, given[at]), *given[at + 1 :])
+            elif unit_of(name) == "ms":
+                warn_of_bare_ms(cls.__name__, str(alias_of(name)), given[at], sys._getframe(2))
         return given
 
     def signature(self, plain: inspect.Signature) -> inspect.Signature:
@@ -214,7 +256,7 @@ def aliased(cls: type[T]) -> type[T]:
 
     @functools.wraps(plain)
     def init(*args: Any, **kwargs: Any) -> None:
-        plain(*aliases.resolve_positional(args), **aliases.resolve(kwargs))
+        plain(*aliases.resolve_positional(cls, args), **aliases.resolve(kwargs))
 
     vars(init)["__signature__"] = aliases.signature(signature)
     cls.__init__ = init  # type: ignore[method-assign]
@@ -233,16 +275,22 @@ class AliasedMeta(msgspec.StructMeta):
     def __init__(cls, *args: Any, **kwargs: Any) -> None:
         cls._aliases = Aliases(cls.__struct_fields__)
         cls._aliases.add_properties(cls)
+        cls.__reduce__ = _by_keywords  # type: ignore[method-assign, assignment]
 
     def __call__(cls, /, *args: Any, **kwargs: Any) -> Any:
         """Make an instance."""
         aliases = cls._aliases
         kwargs = kwargs and aliases.resolve(kwargs)
-        return super().__call__(*aliases.resolve_positional(args), **kwargs)
+        return super().__call__(*aliases.resolve_positional(cls, args), **kwargs)
 
     @property
     def __signature__(cls) -> inspect.Signature:
         return cls._aliases.signature(super().__signature__)
+
+
+def _by_keywords(struct: msgspec.Struct) -> tuple[Callable[[], object], tuple[()]]:
+    """Tell `copy` how to make a struct without passing milliseconds by position."""
+    return functools.partial(type(struct), **msgspec.structs.asdict(struct)), ()
 
 
 def from_data(data: object, kind: type[T]) -> T:

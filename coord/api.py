@@ -47,6 +47,7 @@ from coord.protocol.requests import (
     TxnOp,
     TxnReply,
 )
+from coord.unit_warning import UnitWarning
 
 __all__ = [
     "Cause",
@@ -93,6 +94,7 @@ __all__ = [
     "TxnOp",
     "TxnReply",
     "Unavailable",
+    "UnitWarning",
     "Watch",
     "WatchBatch",
     "aio",

@@ -21,7 +21,7 @@ from typing import Self
 
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -90,6 +90,7 @@ class DoubleBarrier:
         self._together = self._folder + b"together"
         self._holds = Holds(client)
 
+    @warns_of_bare_ms
     async def enter(
         self,
         session: KeptLease,

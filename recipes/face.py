@@ -18,6 +18,7 @@ import inspect
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
+from coord.aliases import warns_of_bare_ms
 from coord.client.blocking import Client, Session
 from coord.client.portal import Portal
 from coord.recipes import stm
@@ -159,6 +160,7 @@ def _constructor(recipe: Any) -> Callable[..., None]:
 
 
 def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
+    @warns_of_bare_ms
     @functools.wraps(original, updated=())
     def method(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
         return _call(self._portal, self._target, name, *args, **kwargs)

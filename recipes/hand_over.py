@@ -16,7 +16,7 @@ from datetime import timedelta
 import msgspec
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError
@@ -80,6 +80,7 @@ class HandOver:
                         return Request(kv.lease, asked.message)
                 await requests.change()
 
+    @warns_of_bare_ms
     async def take_over(
         self,
         lock: Lock,

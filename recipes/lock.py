@@ -17,7 +17,7 @@ from datetime import timedelta
 
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.protocol.model import KeyValue
@@ -64,6 +64,7 @@ class Lock:
         self._value = ops.text_bytes(value)
         self._holds = Holds(client)
 
+    @warns_of_bare_ms
     async def acquire(
         self,
         session: KeptLease,

@@ -20,7 +20,7 @@ from datetime import timedelta
 from types import TracebackType
 from typing import Self
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, NotDone
@@ -94,6 +94,7 @@ class MultiLock:
             raise Misuse("no names given", ErrorCode.INVALID_OPTION)
         self._locks = [Lock(client, name, value) for name in ordered]
 
+    @warns_of_bare_ms
     async def acquire(
         self,
         session: KeptLease,

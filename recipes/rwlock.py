@@ -17,7 +17,7 @@ for: short holds, for which a plain lock is simpler; reads at one revision, whic
 from collections.abc import Callable
 from datetime import timedelta
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
@@ -55,6 +55,7 @@ class RWLock:
         self._value = ops.text_bytes(value)
         self._holds = Holds(client)
 
+    @warns_of_bare_ms
     async def read(
         self,
         session: KeptLease,
@@ -79,6 +80,7 @@ class RWLock:
         """Hold it for reading if that is possible at once, else return None and leave no place."""
         return await self._read(session, patient=False)
 
+    @warns_of_bare_ms
     async def write(
         self,
         session: KeptLease,

@@ -19,7 +19,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -68,6 +68,7 @@ class Semaphore:
             ops.get(self._limit_key),
         ]
 
+    @warns_of_bare_ms
     async def acquire(
         self,
         session: KeptLease,

@@ -14,7 +14,7 @@ from datetime import timedelta
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import auth, factory, session, watch
 from coord.client import client as aio
 from coord.client.credentials import Access
@@ -29,9 +29,13 @@ R = TypeVar("R")
 def _portal_method(
     method: Callable[Concatenate[aio.Client, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Client, P], R]:
+    @warns_of_bare_ms
     @functools.wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return self._portal.run(method(self._client, *args, **kwargs))
+        async def called() -> R:  # gives it a caller in coord, so that only `call` warns
+            return await method(self._client, *args, **kwargs)
+
+        return self._portal.run(called())
 
     return call
 
@@ -124,12 +128,13 @@ class Watch:
             raise StopIteration
         return batch
 
+    @warns_of_bare_ms
     def take(
         self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
     ) -> watch.WatchBatch | None:
         """Return the next batch, or None when the time passed or the watch has ended."""
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        return self._portal.run(self._watch.take(timeout_ms))
+        return self._portal.run(self._watch.take(timeout_ms=timeout_ms))
 
     def cancel(self) -> None:
         """Stop following; another thread's iteration ends."""
@@ -328,6 +333,7 @@ class Client:
         """Manages users, roles, and whether log-ins are required."""
         return Auth(self._portal, self._client.auth)
 
+    @warns_of_bare_ms
     def session(
         self,
         ttl_ms: int | timedelta = 10_000,

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import attrs
 
-from coord.aliases import Duration, required, to_ms
+from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.auth import Auth
 from coord.client.driver import Driver
@@ -128,6 +128,7 @@ class Client(NodeCalls):
             await self.status()
         return self.user
 
+    @warns_of_bare_ms
     async def token(
         self, ttl_ms: float | timedelta | None = None, *, ttl: Duration | None = None
     ) -> str:
@@ -356,6 +357,7 @@ class Client(NodeCalls):
 
     # --- leases ---
 
+    @warns_of_bare_ms
     async def grant(
         self,
         ttl_ms: int | timedelta | None = None,
@@ -414,6 +416,7 @@ class Client(NodeCalls):
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return cast(LeaseListReply, await self._read(LeaseList(), timeout_ms))
 
+    @warns_of_bare_ms
     def session(
         self,
         ttl_ms: int | timedelta = 10_000,

@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from coord.aliases import Duration, required, to_ms
+from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
 from coord.protocol.expansion import expansion_bytes
@@ -277,6 +277,7 @@ def txn(
     return built
 
 
+@warns_of_bare_ms
 def grant(
     ttl_ms: int | timedelta | None = None, lease: int = 0, *, ttl: Duration | None = None
 ) -> LeaseGrant:

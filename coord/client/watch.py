@@ -13,7 +13,7 @@ from types import TracebackType
 
 import attrs
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client.watches import Receipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.model import Event
@@ -102,6 +102,7 @@ class Watch:
         """Whether the watch has ended."""
         return self._feed.ended and not self._feed.batches
 
+    @warns_of_bare_ms
     async def take(
         self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
     ) -> WatchBatch | None:

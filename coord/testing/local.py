@@ -10,7 +10,7 @@ network, disk or concurrency.
         async with client.session(ttl_ms=1000) as session:
             await client.put("a", "1", lease=session.lease)
             session.stall()
-            cluster.advance(1000)
+            cluster.advance(by=1)
             assert (await client.get("a")).count == 0
 """
 
@@ -21,7 +21,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterable
 from datetime import timedelta
 from typing import Any, ParamSpec, Self, TypeVar
 
-from coord.aliases import Duration, required, to_ms
+from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
@@ -96,6 +96,7 @@ class LocalCluster:
         frame = WriteFrame(_UNRECORDED_WRITER, 0, len(self.applied), (op,))
         return self._apply((frame,))[0][0]
 
+    @warns_of_bare_ms
     def advance(self, by_ms: int | timedelta | None = None, *, by: Duration | None = None) -> None:
         """Advance time: sessions renew unless stalled, and expired leases end."""
         by_ms = required("by", to_ms("by", by, by_ms))
@@ -329,6 +330,7 @@ class LocalClient:
         """See Client.give_back."""
         return self._write(ops.give_back(key, create_revision), GiveBackReply)
 
+    @warns_of_bare_ms
     async def grant(
         self, ttl_ms: int | timedelta | None = None, lease: int = 0, *, ttl: Duration | None = None
     ) -> LeaseGrantReply:
@@ -344,6 +346,7 @@ class LocalClient:
         """See Client.keep_alive."""
         return self._write(LeaseKeepAlive(lease), LeaseKeepAliveReply)
 
+    @warns_of_bare_ms
     def session(
         self,
         ttl_ms: int | timedelta = 10_000,

@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 
-from coord.aliases import Duration, alias_of, unit_of
+from coord.aliases import Duration, alias_of, unit_of, warns_of_bare_ms
+from coord.workers.schedules.setting_types import ScheduleSettings
+from coord.workers.schedules.settings import SETTINGS
 from tests.house.test_introspection import public_module
 from tests.house.test_public_api import FACES, LAZY
 
@@ -68,6 +70,16 @@ def faults(function: Any) -> Iterator[str]:
             yield f"{alias} is not a Duration"
         elif alias in unused_arguments(function):
             yield f"ignores {alias}"
+        elif takes_bare_ms_in_silence(function, name):
+            yield f"takes {name} by position without a warning"
+
+
+def takes_bare_ms_in_silence(function: Any, name: str) -> bool:
+    parameter = inspect.signature(function).parameters.get(name)
+    if unit_of(name) != "ms" or not parameter or parameter.kind is parameter.KEYWORD_ONLY:
+        return False
+    code = function.__init__ if inspect.isclass(function) else function
+    return "warn_of_bare_ms" not in code.__code__.co_names
 
 
 def unused_arguments(function: Any) -> set[str]:
@@ -88,3 +100,18 @@ def test_a_missing_or_ignored_spelling_is_found() -> None:
         return ttl_ms + timeout_s
 
     assert sorted(faults(wait)) == ["has ttl_ms, but not ttl", "ignores timeout"]
+
+
+def test_milliseconds_by_position_without_a_warning_are_found() -> None:
+    def wait(ttl_ms: int = 0, *, ttl: Duration = 0) -> object:
+        return ttl or ttl_ms
+
+    assert list(faults(wait)) == ["takes ttl_ms by position without a warning"]
+    assert list(faults(warns_of_bare_ms(wait))) == []
+
+
+def test_type_checkers_know_every_setting_of_a_schedule() -> None:
+    given_otherwise = {"cron", "every_ms", "at", "zone", "job", "args", "pipeline", "days_off"}
+    names = set(SETTINGS) - given_otherwise
+    spellings = names | {alias_of(name) or name for name in names}
+    assert ScheduleSettings.__annotations__.keys() == spellings | {"calendar", "expires_ms", "note"}

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Protocol
 import msgspec
 from attrs import frozen
 
-from coord.aliases import Duration, required, to_ms
+from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.errors import ErrorCode, Misuse
 from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
@@ -57,6 +57,7 @@ class NoRetry(Exception):
 class Snooze(Exception):
     """Run the job again `after` so long. This is no failure: attempts are counted anew."""
 
+    @warns_of_bare_ms
     def __init__(
         self, after_ms: int | timedelta | None = None, *, after: Duration | None = None
     ) -> None:

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, S
 from datetime import timedelta
 from functools import cache, partial
 
-from coord.aliases import Duration, to_ms, to_seconds
+from coord.aliases import Duration, to_ms, to_seconds, warns_of_bare_ms
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
@@ -69,6 +69,7 @@ class JobStore:
         """The keys of the space."""
         return self.site.places
 
+    @warns_of_bare_ms
     async def enqueue(
         self,
         queue: str,
