@@ -144,6 +144,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         subscriptions: those of its event handlers.
         handles_outcomes: whether a hook wants to be told of stored outcomes.
         not_restartable: the functions that are declared with `restartable=False`.
+        declared_in: the file that creates the application; "" if unknown.
     """
 
     functions: dict[str, str]
@@ -158,6 +159,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     subscriptions: tuple[Subscription, ...] = ()
     handles_outcomes: bool = False
     not_restartable: frozenset[str] = frozenset()
+    declared_in: str = ""
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

@@ -63,6 +63,11 @@ class EmbeddedPlace:
         """The socket file that appears when the node listens."""
         return self.sockets / "client"
 
+    @property
+    def project_link(self) -> Path:
+        """The link to the project whose jobs are in the default space."""
+        return self.home / "project"
+
 
 def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
     """Return the place of the embedded store; create its folder, accessible only to this user.

@@ -475,6 +475,7 @@ def loaded(functions: Functions) -> Loaded:
             queues=functions.queues,
             space=functions.places.space,
             endpoints=functions.endpoints,
+            declared_in=sendable(functions._declared_in),
             covers_output=functions.codecs is not None and functions.codecs.covers_output,
         )
     return message

@@ -6,6 +6,7 @@
     registry      `@app.job` and `@app.batch`
     stores        `app.jobs`, `app.flows` and the other blocking stores
     schedules     declaring schedules
+    project       warns projects that share the embedded store
     connections   one client for each event loop
     load          imports an application by name, with `django_setup`; `empty` is the default
 

@@ -1,6 +1,8 @@
 """The settings, hooks and connections of an application, on which its other parts build."""
 
 import asyncio
+import logging
+import os
 import sys
 from collections.abc import (
     AsyncIterator,
@@ -45,6 +47,7 @@ from coord.workers.codecs.sealing import sealer
 from coord.workers.events.subscription import Subscription
 from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
+from coord.workers.facade.project import calling_file, claim_space
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern
@@ -112,6 +115,7 @@ class AppBase(HidesPlumbing):
         self.outbox_queues = None if outbox_queues is None else _queues(outbox_queues)
         self.include = _modules(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
+        self._declared_in = calling_file()
         self._read_from = read_from
         self._access = access
         self._connections = Connections(
@@ -246,6 +250,9 @@ class AppBase(HidesPlumbing):
         await self.aclose()
 
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
+        uses_embedded = not endpoints_from(self._endpoints or None, os.environ)
+        if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
+            logging.getLogger("coord.workers").warning(warning)
         return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
 
 

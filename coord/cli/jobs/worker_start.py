@@ -37,6 +37,7 @@ from coord.process.parent_death import die_with_parent
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.errors import AppNotLoaded
+from coord.workers.facade.project import claim_space
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.child_pool import ChildPool, RunTimes
@@ -415,6 +416,10 @@ async def _work(
                 summary = "the application names other addresses than those this worker uses"
                 structlog.get_logger("workers").warning(summary, application=",".join(own))
             places = _places(settings, pool, expect_space)
+            takes_embedded_jobs = settings.queues and not endpoints_from(endpoints, os.environ)
+            file = pool.application.declared_in
+            if takes_embedded_jobs and (shared := claim_space(places.space, file)):
+                structlog.get_logger("workers").warning(shared)
             if until_empty:
                 beside = [end_when_empty(client, places, settings.queues, shutdown, relays)]
             else:

@@ -1,0 +1,77 @@
+"""Tells the projects on one machine apart, which would share jobs through the embedded store.
+
+The default space of that store belongs to the first project that uses it, for as long as that
+project's folder exists. Projects that name a space have chosen what they share.
+"""
+
+import contextlib
+import os
+import sys
+from pathlib import Path
+from types import FrameType
+
+from coord.client.embedded import EmbeddedPlace, place_of
+from coord.workers.jobs.keys import SPACE_DEFAULT
+
+_ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
+
+
+def calling_file() -> str:
+    """Return the nearest file on the call stack that is no library; "" if there is none."""
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        file = frame.f_globals.get("__file__")
+        is_coord = str(frame.f_globals.get("__package__")).partition(".")[0] == "coord"
+        if isinstance(file, str) and not is_coord and not _is_installed(file):
+            return os.path.abspath(file)
+        frame = frame.f_back
+    return ""
+
+
+def _is_installed(file: str) -> bool:
+    homes = (sys.prefix + os.sep, sys.base_prefix + os.sep)
+    return file.startswith(homes) or "site-packages" in file
+
+
+def project_of(file: str) -> Path:
+    """Return the root folder of the project with this file; for "", with the current folder."""
+    folder = Path(file).resolve().parent if file else Path.cwd()
+    for each in (folder, *folder.parents):
+        if each == Path(os.path.expanduser("~")):  # often a repository of settings
+            break
+        if any((each / mark).exists() for mark in _ROOT_MARKS):
+            return each
+    outside_packages = (e for e in (folder, *folder.parents) if not (e / "__init__.py").exists())
+    return next(outside_packages, folder)
+
+
+def owner_of(place: EmbeddedPlace) -> Path | None:
+    """Return the project that the default space belongs to; None if it is free."""
+    return place.project_link.resolve() if place.project_link.exists() else None
+
+
+def claim_space(space: bytes, file: str) -> str:
+    """Take a space of the embedded store for the project with this file, if it is the default one.
+
+    Returns:
+        A warning if it belongs to another project; else "".
+
+    Raises:
+        Misuse: the folder of the embedded store cannot be used.
+    """
+    if space != SPACE_DEFAULT:
+        return ""
+    place, project = place_of(os.environ), project_of(file)
+    if owner_of(place) is None:
+        if place.project_link.is_symlink():  # to a project that was moved or deleted
+            place.project_link.unlink(missing_ok=True)
+        with contextlib.suppress(FileExistsError):  # another program was quicker
+            place.project_link.symlink_to(project)
+    if (owner := owner_of(place)) in (None, project):
+        return ""
+    return (
+        f"the project in {project} shares its jobs with the project in {owner}, because both use "
+        "the default space of the embedded store: the workers of each run the jobs of the other. "
+        'Give this one a space of its own, as in App(space="myproject/"), or set COORD_HOME. If '
+        f"the other one no longer uses that space, delete the link {place.project_link}"
+    )
