@@ -21,7 +21,7 @@ from coord.workers.app.call import Call, EnqueueHook, Sending
 from coord.workers.app.lazy import lazy
 from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.codecs.chain import Codecs
-from coord.workers.errors import Cancelled, WorkerStopping
+from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
@@ -52,6 +52,10 @@ class NoRetry(Exception):
     def __init__(self, cause: str = "") -> None:
         super().__init__(cause or "the job asked not to be retried")
         self.cause = cause
+
+
+class Misfit(BadArguments):
+    """Raised by an adapter whose function does not take the call; another worker may take it."""
 
 
 class Snooze(Exception):
@@ -332,7 +336,7 @@ class Context(HidesPlumbing):
 
     def is_failure(self, error: BaseException | None) -> bool:
         """Tell whether an exception fails this attempt; a snooze, cancel or stop does not."""
-        is_ending = isinstance(error, Snooze | WorkerStopping | Cancelled)
+        is_ending = isinstance(error, Snooze | WorkerStopping | Cancelled | Misfit)
         return not (error is None or is_ending or self._running.is_called_off)
 
     def is_fatal(self, error: BaseException | None) -> bool:

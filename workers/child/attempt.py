@@ -22,7 +22,7 @@ from coord.old_names.renamed import add_old_names
 from coord.process import forks
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batch_function import BatchFunction
-from coord.workers.app.context import NoRetry, Retry, Snooze
+from coord.workers.app.context import Misfit, NoRetry, Retry, Snooze
 from coord.workers.app.hooks import handles_losses, handles_outcomes
 from coord.workers.app.lazy import lazy
 from coord.workers.app.runnable import is_coroutine as is_coroutine
@@ -591,7 +591,9 @@ class Execution:
         again = not self.context.is_hopeless(error)
         if isinstance(error, NoRetry):
             return self.failed(_with_what_led_to_it(error), again=again)
-        if isinstance(error, BadArguments) and application_trace(error) is None:
+        if isinstance(error, Misfit) or (
+            isinstance(error, BadArguments) and application_trace(error) is None
+        ):
             cause = f"bad arguments: {message_of(error)}"
             return self.failed(cause, again=False, is_misfit=True)
         cause = traceback_of(error)
