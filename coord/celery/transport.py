@@ -37,6 +37,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     * `lease_seconds` (10): when a process has died, its messages return to their queues after this
       time.
+    * `stop_at_lease_end`: give the messages up when the cluster has not answered for that long. By
+      default, they are kept until the cluster says that the lease has ended.
     * `lowest_priority_first`: deliver priority 0 before 9, as Redis does. By default 9 comes first,
       as with AMQP, unless `priority_steps` is set, an option for Redis.
     * `deadletter_queue`: gets the messages for which a direct or topic exchange has no queue,
@@ -106,7 +108,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     async def _new_broker(self, lease_ms: int) -> Broker:
         keys = Keys(self.address.prefix)
-        return Broker(self.cluster.client, keys, lease_ms, self._receive, self._receive)
+        patient = not self.client.transport_options.get("stop_at_lease_end")
+        return Broker(
+            self.cluster.client, keys, lease_ms, self._receive, self._receive, patient=patient
+        )
 
     def close_connection(self, connection: "Transport") -> None:
         """Close. Messages that were not acknowledged return to their queues at once."""

@@ -175,6 +175,7 @@ class Session:
         on_lost: Callable[[], None] | None,
         resume: bool = False,
         blocked_ms_max: float | None = None,
+        patient: bool = False,
     ) -> None:
         self.lost = Lost()
         self._portal = portal
@@ -188,6 +189,7 @@ class Session:
                 resume=resume,
                 on_lost=self._lose,
                 blocked_ms_max=blocked_ms_max,
+                patient=patient,
             )
 
         self._session = portal.run(started())
@@ -344,6 +346,7 @@ class Client:
         on_lost: Callable[[], None] | None = None,
         max_blocked: Duration | None = None,
         blocked_ms_max: float | None = None,
+        patient: bool = False,
     ) -> Session:
         """Create or resume a lease and renew it; see `coord.aio.Client.session`."""
         ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
@@ -356,6 +359,7 @@ class Client:
             on_lost=on_lost,
             resume=resume,
             blocked_ms_max=blocked_ms_max,
+            patient=patient,
         )
 
 

@@ -427,6 +427,7 @@ class Client(NodeCalls):
         on_lost: Callable[[], None] | None = None,
         max_blocked: Duration | None = None,
         blocked_ms_max: float | None = None,
+        patient: bool = False,
     ) -> Session:
         """Create or resume a lease, and renew it in the background.
 
@@ -439,6 +440,9 @@ class Client(NodeCalls):
             max_blocked: while code blocks the event loop, another thread renews the lease, for
                 about so long. With 0, only the loop renews it; `math.inf` is no
                 limit. None: the value given to `connect`, by default ten minutes.
+            patient: outlast an outage of any length: the session is lost only when the cluster
+                reports it. A program that is cut off then goes on after others have taken over, so
+                this is for work whose result is guarded, such as an elected build; not for locks.
 
         Returns:
             A session for `await` or `async with`, which start it. If the lease to resume has
@@ -452,7 +456,7 @@ class Client(NodeCalls):
         if blocked_ms_max is None:
             blocked_ms_max = self._driver.settings.blocked_ms_max
         check_blocked(blocked_ms_max)
-        return Session(self, ttl_ms, lease, on_lost, resume, blocked_ms_max)
+        return Session(self, ttl_ms, lease, on_lost, resume, blocked_ms_max, patient)
 
     # --- users ---
 
@@ -532,7 +536,7 @@ class Client(NodeCalls):
     def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._sessions.add(session)
         session._explain = self._driver.start_renewing(
-            session.lease, session.ttl_ms, sent_ms, lose, session.blocked_ms_max
+            session.lease, session.ttl_ms, sent_ms, lose, session.blocked_ms_max, session.patient
         )
 
     def _release(self, session: Session) -> None:

@@ -133,7 +133,7 @@ class ClientCore:
         elif type(frame) is ReadReply:
             self.reads.replied(frame, now_ms)
         elif type(frame) is WatchEvents:
-            self.watches.events(address, frame, len(payload))
+            self.watches.events(address, frame, len(payload), now_ms)
         else:
             self._received_rare(address, frame, now_ms)
 
@@ -160,7 +160,7 @@ class ClientCore:
             case WatchCreated():
                 self.watches.created(address, frame)
             case WatchProgress():
-                self.watches.progress(address, frame)
+                self.watches.progress(address, frame, now_ms)
             case WatchCanceled():
                 self.watches.canceled(address, frame, now_ms)
             case FrameRejected():

@@ -326,6 +326,7 @@ class Driver:
     def _attach(self, feed: WatchFeed, wish: WatchCreate) -> None:
         held = self._core.watch(wish, feed, self.now_ms())
         feed.attach(lambda: self._cancel(held), self._consumed)
+        feed.silent_ms = lambda: self.now_ms() - held.heard_ms
         feed.request_progress = lambda revision: self._request_progress(held, revision)
         self._arm(self.now_ms())
 
@@ -352,6 +353,7 @@ class Driver:
         sent_ms: float,
         lose: Callable[[], None],
         blocked_ms_max: float = 0.0,
+        is_patient: bool = False,
     ) -> Callable[[], str]:
         """Renew a lease regularly; `lose` is called on the event loop if it is lost.
 
@@ -360,6 +362,7 @@ class Driver:
         """
         # Called later, so that the program's code cannot enter the core in the middle of a step.
         kept = self._core.start_renewing(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
+        kept.is_patient = is_patient
         self._arm(self.now_ms())
         if self._clock_s is boot_s and sent_ms + ttl_ms < self._alarm_at_ms:
             self._set_alarm()

@@ -3,6 +3,8 @@
 A lease counts as held until its time to live has passed since the last successful renewal was
 *sent*. The cluster starts counting later, so the holder never relies on the lease longer than the
 cluster does. A renewal does not wait for the answer to the one before, and slow answers count too.
+
+A patient holder is told of a loss only by the cluster, whose leases do not age while it is down.
 """
 
 from collections.abc import Callable
@@ -33,11 +35,17 @@ class KeptLease:
     is_over: bool = False  # the holder was told, and a late answer does not change it
     blocked_ms_max: float = 0.0  # how long the watchdog renews it for a blocked event loop
     backup_ends_ms: float = 0.0  # like `ends_ms`, from the renewals of the watchdog
+    is_patient: bool = False
 
     @property
     def held_until_ms(self) -> float:
         """When it ends, unless it is renewed."""
         return max(self.ends_ms, self.backup_ends_ms)
+
+    @property
+    def lost_at_ms(self) -> float:
+        """When it counts as lost, unless it is renewed."""
+        return NEVER_MS if self.is_patient else self.held_until_ms
 
 
 class Renewal:
@@ -101,12 +109,12 @@ class LeaseKeeper:
     @property
     def ends_ms(self) -> float:
         """When the first of them ends, unless it is renewed."""
-        return min((kept.held_until_ms for kept in self._kept.values()), default=NEVER_MS)
+        return min((kept.lost_at_ms for kept in self._kept.values()), default=NEVER_MS)
 
     def has_ended(self, lease: int, now_ms: float) -> bool:
         """Return whether a lease has expired; after True, it stays so."""
         kept = self._kept.get(lease)
-        if kept is not None and now_ms >= kept.held_until_ms:
+        if kept is not None and now_ms >= kept.lost_at_ms:
             kept.is_over = True
         return kept is not None and kept.is_over
 
@@ -138,7 +146,7 @@ class LeaseKeeper:
         if now_ms < self.wake_ms:
             return
         for kept in list(self._kept.values()):
-            if now_ms >= kept.held_until_ms or kept.is_over:
+            if now_ms >= kept.lost_at_ms or kept.is_over:
                 self._lose(kept)
             elif kept.due_ms <= now_ms + kept.ttl_ms / EARLY_FRACTION:
                 self._renew(kept, now_ms)
@@ -159,7 +167,9 @@ class LeaseKeeper:
     def not_renewed(self, kept: KeptLease, error: BaseException) -> None:
         """Handle a failed renewal: retry soon, unless the error means that the lease has ended."""
         kept.under_way = None
-        if isinstance(error, CoordError) and error.code == ErrorCode.LEASE_NOT_FOUND:
+        code = error.code if isinstance(error, CoordError) else None
+        is_replaced = kept.is_patient and code == ErrorCode.WRONG_CLUSTER  # it will never answer
+        if code == ErrorCode.LEASE_NOT_FOUND or is_replaced:
             self._lose(kept)
             return
         again_ms = self._now_ms + min(kept.ttl_ms / AGAIN_FRACTION, AGAIN_MS_MAX)
@@ -182,7 +192,7 @@ class LeaseKeeper:
 
     def _plan(self) -> None:
         self.wake_ms = min(
-            (min(kept.due_ms, kept.held_until_ms) for kept in self._kept.values()),
+            (min(kept.due_ms, kept.lost_at_ms) for kept in self._kept.values()),
             default=NEVER_MS,
         )
 

@@ -387,6 +387,11 @@ class Routes:
         endpoint = self._endpoints.get(address)
         return endpoint is not None and endpoint.ready
 
+    def knows_leader(self, address: str) -> bool:
+        """Whether the node there named a leader in its last greeting."""
+        endpoint = self._endpoints.get(address)
+        return endpoint is not None and endpoint.leaderless_since_ms is None
+
     def for_writes(self, now_ms: float, avoid: str = "") -> str:
         """Return the address for a write; "" if no node is ready.
 

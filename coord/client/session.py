@@ -82,7 +82,7 @@ class Session:
     reports that the lease has ended. It is set at the latest when the time to live has passed on
     the local monotonic clock since the last successful renewal was *sent*. With equal clock rates,
     that is never later than the cluster ends the lease. Code that relies on the session must stop
-    then.
+    then. A `patient` session is lost only when the cluster says so.
 
     Code that blocks the event loop does not end the session for `blocked_ms_max`: another thread
     renews the lease meanwhile. If it ends all the same, `lost.cause` names the blocked loop.
@@ -103,6 +103,7 @@ class Session:
         on_lost: Callable[[], None] | None,
         resume: bool = False,
         blocked_ms_max: float = 0.0,
+        patient: bool = False,
     ) -> None:
         if resume and lease <= 0:
             raise Misuse("to resume a session, give its lease", ErrorCode.INVALID_OPTION)
@@ -113,6 +114,7 @@ class Session:
         self.ttl_ms = ttl_ms
         self.lease = lease
         self.blocked_ms_max = blocked_ms_max
+        self.patient = patient
         self._explain: Callable[[], str] = str  # set by the client that renews the lease
         self.lost = Lost(
             lambda: self._open and client._has_ended(self.lease), lambda: self._explain()

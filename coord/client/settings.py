@@ -63,6 +63,7 @@ class Settings:
         silence_ms: a node that owes an answer and is silent for this long counts as lost.
         pending_max: maximum number of waiting requests; more raise Unavailable.
         pending_bytes_max: maximum size of unsent requests; more raise Unavailable.
+        watch_backlog_bytes: a watch with so many unread bytes is paused until they are read.
         blocked_ms_max: how long another thread renews sessions while the event loop is blocked;
             0 starts no thread, as a simulator needs it.
         credentials: user and password for nodes that require a log-in.
@@ -83,6 +84,7 @@ class Settings:
     silence_ms: float = 3_000.0
     pending_max: int = 1_000_000
     pending_bytes_max: int = 1024 * limits.MIB
+    watch_backlog_bytes: int = limits.WATCH_WINDOW_BYTES
     blocked_ms_max: float = 0.0
     credentials: Credentials = attrs.field(factory=Credentials)
     always_logs_in: bool = False

@@ -56,6 +56,14 @@ class Watch:
         """The current revision when the watch was created; 0 before that."""
         return self._feed.revision
 
+    @property
+    def staleness(self) -> timedelta:
+        """How long ago a member that knows a leader last sent news; normally below about 1 s.
+
+        It grows during an outage, and while the watch is paused because its reader is behind.
+        """
+        return timedelta(milliseconds=self._feed.silent_ms())
+
     def __await__(self) -> Generator[object, None, Watch]:
         return self._stand().__await__()
 
@@ -69,8 +77,7 @@ class Watch:
             why = ": ".join(filter(None, ("no node accepted the watch", feed.explain())))
             raise error_from(ErrorCode.TIMED_OUT, why) from None
         except asyncio.CancelledError:
-            # The caller may have no reference to it. Unread, it would fill the connection's window
-            # and block all other watches.
+            # The caller may have no reference to it. Unread, it would keep a backlog for ever.
             feed.cancel()
             raise
         if feed.error is not None:
@@ -161,6 +168,7 @@ class WatchFeed:
         self.ended = False
         self.revision = 0
         self.request_progress: Callable[[int], None] | None = None
+        self.silent_ms: Callable[[], float] = float
         self._arrived = asyncio.Event()
         self._stop: Callable[[], None] | None = None
         self._consume: Callable[[Receipt], None] | None = None

@@ -2,8 +2,10 @@
 
 Each time a watch is created, it gets a new number, so that late messages of an old connection are
 recognized. A watch delivers only whole revisions; parts of a revision wait until it is complete.
-The client reports the bytes consumed by the application, because a node sends only a limited amount
-beyond them.
+
+A node sends only a limited amount beyond the bytes that the client has reported, for all watches of
+a connection together. So bytes are reported as they arrive, and a watch whose reader is behind is
+paused instead: it is cancelled on its node, and created again once its backlog has been read.
 """
 
 from collections import OrderedDict
@@ -29,10 +31,12 @@ from coord.protocol.frames import (
 )
 from coord.protocol.model import Event
 
-# Consumed bytes are reported at least this often.
+# Received bytes are reported at least this often.
 CREDIT_STEP_BYTES = limits.WATCH_WINDOW_BYTES // 8
 # More watches wait to be created, so that they do not fill the connection ahead of renewals.
 UNCONFIRMED_MAX = 1024
+# With this many full backlogs in all, a watch is paused as soon as it has two unread batches.
+BACKLOGS_MAX = 8
 
 
 @attrs.define(eq=False)
@@ -42,7 +46,6 @@ class Meter:
     address: str
     consumed_bytes: int = 0
     told_bytes: int = 0
-    open_receipts: int = 0
     confirmed: int = 0
     """Number of the last watch confirmed by the node, which creates them in order."""
     confirmed_at_tick: int = 0
@@ -57,17 +60,23 @@ class Meter:
     @property
     def is_worth_telling(self) -> bool:
         """Whether to report the consumed bytes with the next tick."""
-        is_all = self.consumed_bytes > self.told_bytes and not self.open_receipts
-        return is_all or self.has_step
+        return self.consumed_bytes > self.told_bytes
+
+
+@attrs.define(eq=False)
+class _Arrival:
+    """Events that stay in memory until the last of their watches has consumed them."""
+
+    size_bytes: int
+    left: int = 0
 
 
 @attrs.define(eq=False)
 class Receipt:
-    """A received frame, which counts as consumed when all its watches have consumed their part."""
+    """The part that one batch has in the backlog of its watch."""
 
-    meter: Meter
-    size_bytes: int
-    left: int
+    watch: "HeldWatch"
+    arrival: _Arrival
 
 
 class WatchSink(Protocol):
@@ -98,8 +107,11 @@ class HeldWatch:
         step_at_ms: when to create it (again), or to check whether the node has confirmed it.
         attempts: number of consecutive failures.
         timeouts: how many of them were for lack of an answer.
-        pieces: events of an incomplete revision, with their receipts.
+        pieces: events of an incomplete revision, and `piece_bytes` their size.
         wanted: progress was requested, of at least this revision; 0 if not.
+        backlog_bytes: size of the batches that were delivered and not consumed yet.
+        is_paused: it stays cancelled on its node until the backlog is consumed.
+        heard_ms: when a node that knew a leader last sent something for it.
     """
 
     wish: WatchCreate
@@ -111,9 +123,12 @@ class HeldWatch:
     step_at_ms: float = 0.0
     attempts: int = 0
     pieces: list[Event] = attrs.field(factory=list)
-    receipts: list[Receipt] = attrs.field(factory=list)
+    piece_bytes: int = 0
     wanted: int = 0
     timeouts: int = 0
+    backlog_bytes: int = 0
+    is_paused: bool = False
+    heard_ms: float = 0.0
 
 
 class WatchTable:
@@ -130,6 +145,8 @@ class WatchTable:
         self._unconfirmed: dict[int, HeldWatch] = {}  # those not confirmed yet
         self._unplaced: list[HeldWatch] = []
         self._queued: OrderedDict[HeldWatch, None] = OrderedDict()  # until others are confirmed
+        self._parked: dict[HeldWatch, None] = {}  # paused, and without a node
+        self._backlog_bytes = 0
         self._meters: dict[str, Meter] = {}
         self._number = 0
         self._cancelled: list[tuple[str, WatchCancel]] = []  # messages to send with the next tick
@@ -146,7 +163,7 @@ class WatchTable:
         )
 
     def __len__(self) -> int:
-        return len(self._held) + len(self._unplaced) + len(self._queued)
+        return len(self._held) + len(self._unplaced) + len(self._queued) + len(self._parked)
 
     def lives_at(self, address: str) -> bool:
         """Whether there are watches on the current connection to `address`."""
@@ -156,7 +173,7 @@ class WatchTable:
 
     def add(self, wish: WatchCreate, sink: WatchSink, now_ms: float) -> HeldWatch:
         """Create a watch; number and start revision in `wish` are replaced each time."""
-        held = HeldWatch(wish, sink, wish.start_revision)
+        held = HeldWatch(wish, sink, wish.start_revision, heard_ms=now_ms)
         self._place(held, now_ms)
         return held
 
@@ -172,6 +189,7 @@ class WatchTable:
             del self._queued[held]
         elif held in self._unplaced:
             self._unplaced.remove(held)
+        self._parked.pop(held, None)
         held.number = 0
 
     def request_progress(self, held: HeldWatch, revision: int) -> None:
@@ -181,18 +199,32 @@ class WatchTable:
             self._send_credit(self._meters[held.address], (held.number,))
 
     def consumed(self, receipt: Receipt) -> None:
-        """Accept a returned receipt.
+        """Accept a returned receipt. With the last one of a paused watch, that continues."""
+        held, arrival = receipt.watch, receipt.arrival
+        held.backlog_bytes -= arrival.size_bytes
+        arrival.left -= 1
+        if not arrival.left:
+            self._backlog_bytes -= arrival.size_bytes
+        if held.is_paused and not held.backlog_bytes:
+            self._resume(held)
 
-        The consumed bytes are reported to the node in steps, smaller amounts with the next tick.
-        """
-        receipt.left -= 1
-        if receipt.left > 0:
-            return
-        meter = receipt.meter
-        meter.open_receipts -= 1
-        meter.consumed_bytes += receipt.size_bytes
-        if meter.has_step:
-            self._send_credit(meter)
+    def _pause(self, held: HeldWatch) -> None:
+        """Stop the node from sending. What is on its way is still taken, at most one window."""
+        held.is_paused = True
+        cancel = WatchCancel(held.number)
+        if not self._wire.send(held.address, client_frames.encode(cancel)):
+            self._cancelled.append((held.address, cancel))
+
+    def _resume(self, held: HeldWatch) -> None:
+        held.is_paused = False
+        if held in self._parked:
+            del self._parked[held]
+        elif self._held.get(held.number) is held:
+            self._displace(held)
+        else:
+            return  # it has ended, or waits for a node already
+        held.number, held.address, held.last_address = 0, "", ""
+        self._queued[held] = None
 
     def _send_credit(self, meter: Meter, progress_of: tuple[int, ...] = ()) -> None:
         if self._meters.get(meter.address) is not meter:
@@ -216,45 +248,61 @@ class WatchTable:
                 held.next_revision = frame.revision + 1
             held.sink.stands(frame.revision)
 
-    def events(self, address: str, frame: WatchEvents, size_bytes: int) -> None:
+    def events(self, address: str, frame: WatchEvents, size_bytes: int, now_ms: float) -> None:
         """Deliver events to their watches."""
-        meter = self._meters.get(address) or Meter(address)
-        concerned = [self._at(address, number) for number in frame.watches]
-        # A full queue may have cost a watch its confirmation, which tells what "from now on" means.
-        # It is created again, and has no events until then.
-        receivers = [held for held in concerned if held is not None and held.next_revision]
-        receipt = Receipt(meter, size_bytes, max(len(receivers), 1))
-        meter.open_receipts += 1
-        if not receivers:
-            self.consumed(receipt)  # the watch was cancelled meanwhile
-        for held in receivers:
-            self._take(held, frame, receipt)
+        arrival, is_led = _Arrival(size_bytes), self._routes.knows_leader(address)
+        for number in frame.watches:
+            held = self._at(address, number)
+            # A full queue may have cost a watch its confirmation, which tells what "from now on"
+            # means. It is created again, and has no events until then.
+            if held is not None and held.next_revision:
+                if is_led:
+                    held.heard_ms = now_ms
+                self._take(held, frame, arrival)
+        # After the pauses, so that a paused watch gets nothing of the new credit.
+        if (meter := self._meters.get(address)) is not None:
+            meter.consumed_bytes += size_bytes
+            if meter.has_step:
+                self._send_credit(meter)
 
-    def _take(self, held: HeldWatch, frame: WatchEvents, receipt: Receipt) -> None:
+    def _take(self, held: HeldWatch, frame: WatchEvents, arrival: _Arrival) -> None:
         floor = held.next_revision
-        fresh = frame.events
-        if fresh and fresh[0].kv.mod_revision < floor:
-            fresh = tuple(e for e in fresh if e.kv.mod_revision >= floor)
-        held.pieces.extend(fresh)
-        held.receipts.append(receipt)
+        events = frame.events
+        if events and events[0].kv.mod_revision < floor:
+            events = tuple(e for e in events if e.kv.mod_revision >= floor)
         if frame.more:
+            held.pieces.extend(events)
+            held.piece_bytes += arrival.size_bytes
             return
-        events, receipts = tuple(held.pieces), tuple(held.receipts)
-        held.pieces, held.receipts = [], []
+        if held.pieces:
+            events = (*held.pieces, *events)
+            arrival = _Arrival(held.piece_bytes + arrival.size_bytes)
+        held.pieces, held.piece_bytes = [], 0
         held.next_revision = max(floor, frame.revision + 1)
         if events:
-            held.sink.push(events, held.next_revision - 1, receipts)
-        else:
-            for done in receipts:
-                self.consumed(done)
+            self._deliver(held, events, arrival)
 
-    def progress(self, address: str, frame: WatchProgress) -> None:
+    def _deliver(self, held: HeldWatch, events: tuple[Event, ...], arrival: _Arrival) -> None:
+        most_bytes = self._settings.watch_backlog_bytes
+        is_full = self._backlog_bytes >= BACKLOGS_MAX * most_bytes
+        if held.backlog_bytes >= (1 if is_full else most_bytes) and not held.is_paused:
+            self._pause(held)
+        if not arrival.left:
+            self._backlog_bytes += arrival.size_bytes
+        arrival.left += 1
+        held.backlog_bytes += arrival.size_bytes
+        held.sink.push(events, held.next_revision - 1, (Receipt(held, arrival),))
+
+    def progress(self, address: str, frame: WatchProgress, now_ms: float) -> None:
         """Handle a progress report; deliver it to watches that requested it."""
+        is_led = self._routes.knows_leader(address)
         for number in frame.watches:
             held = self._at(address, number)
             # Advancing in the middle of a revision would lose its events at the next reconnect.
             if held is None or held.pieces or not 0 < held.next_revision <= frame.revision + 1:
                 continue
+            if is_led:
+                held.heard_ms = now_ms
             is_due = held.wish.progress and frame.revision >= held.next_revision
             held.next_revision = frame.revision + 1
             if 0 < held.wanted <= frame.revision:
@@ -365,12 +413,13 @@ class WatchTable:
 
     def close(self, error: CoordError) -> None:
         """End every watch."""
-        for held in (*self._held.values(), *self._unplaced, *self._queued):
+        for held in (*self._held.values(), *self._unplaced, *self._queued, *self._parked):
             held.sink.end(error)
         self._held.clear()
         self._unconfirmed.clear()
         self._unplaced.clear()
         self._queued.clear()
+        self._parked.clear()
         self._meters.clear()
 
     # --- placing ---
@@ -385,9 +434,9 @@ class WatchTable:
         return len(self._unconfirmed) + len(self._unplaced) < UNCONFIRMED_MAX
 
     def _place(self, held: HeldWatch, now_ms: float) -> None:
-        if not self._has_room:
+        if held.is_paused or not self._has_room:
             held.number, held.address = 0, ""
-            self._queued[held] = None
+            (self._parked if held.is_paused else self._queued)[held] = None
             return
         address = self._routes.for_reads(now_ms, avoid=held.last_address)
         held.number = 0
@@ -420,19 +469,14 @@ class WatchTable:
     def _displace(self, held: HeldWatch) -> None:
         del self._held[held.number]
         self._unconfirmed.pop(held.number, None)
-        self._drop_pieces(held)
+        # Nothing is lost: `next_revision` has not advanced, so the next node sends all parts again.
+        held.pieces, held.piece_bytes = [], 0
 
     def _unplace(self, held: HeldWatch, step_at_ms: float) -> None:
         held.number = 0
         held.address = ""
         held.step_at_ms = step_at_ms
         self._unplaced.append(held)
-
-    def _drop_pieces(self, held: HeldWatch) -> None:
-        # Nothing is lost: `next_revision` has not advanced, so the next node sends all parts again.
-        receipts, held.pieces, held.receipts = held.receipts, [], []
-        for receipt in receipts:
-            self.consumed(receipt)
 
     def _at(self, address: str, number: int) -> HeldWatch | None:
         held = self._held.get(number)

@@ -354,6 +354,7 @@ class LocalClient:
         ttl: Duration | None = None,
         max_blocked: Duration | None = None,
         blocked_ms_max: float | None = None,
+        patient: bool = False,
     ) -> LocalSession:
         """See Client.session. Time is manual here, so a blocked loop never costs a lease."""
         ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)

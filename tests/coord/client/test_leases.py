@@ -1,6 +1,7 @@
 """Leases against a scripted node: when they are renewed, and when they count as lost."""
 
 import attrs
+import pytest
 
 from coord.errors import ErrorCode
 from coord.protocol.frames import HelloReply, WriteFrame
@@ -182,3 +183,21 @@ def test_a_restore_ends_the_leases_but_an_upgrade_does_not() -> None:
     assert loss.at_ms
     bench.pass_ms(TTL_MS)
     assert not renewals(bench)
+
+
+@pytest.mark.parametrize("still_there", [True, False])
+def test_only_the_cluster_ends_a_patient_lease(still_there: bool) -> None:
+    bench, (loss,) = keeping(7)
+    (kept,) = bench.core.leases.all()
+    kept.is_patient = True
+    bench.unlink(A)
+    bench.unlink(B)
+    for _ in range(100):
+        bench.pass_ms(TTL_MS / 10)
+    assert not bench.core.leases.has_ended(7, bench.now_ms)
+    bench.link(A)
+    bench.greet(A, 1)
+    bench.pass_ms(TTL_MS / 5)
+    answer(bench, renewals(bench)[-1][1], TTL_MS if still_there else 0)
+    assert (loss.at_ms == 0.0) == still_there
+    assert (kept.held_until_ms > bench.now_ms) == still_there

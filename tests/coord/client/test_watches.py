@@ -1,8 +1,7 @@
 """Watches against scripted nodes: resuming, reassembly, credit."""
 
-from coord.client.watches import CREDIT_STEP_BYTES
+from coord.client.watches import BACKLOGS_MAX, CREDIT_STEP_BYTES
 from coord.errors import CoordError, ErrorCode, HistoryCompacted, Misuse
-from coord.protocol import limits
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import (
     Hello,
@@ -244,12 +243,10 @@ def test_a_watch_without_any_node_is_made_when_one_comes() -> None:
     assert [address for address, _ in bench.watch_creates()] == [A]
 
 
-def test_credit_is_given_when_everything_is_consumed() -> None:
-    bench, sink, number = standing(A)
+def test_credit_is_given_for_what_has_arrived() -> None:
+    bench, _, number = standing(A)
     frame = events(number, 11, event(11))
     bench.receive(A, frame)
-    assert bench.taken(WatchCredit) == []
-    sink.consume()
     assert bench.taken(WatchCredit) == [], "not worth a frame of its own"
     bench.pass_ms(1.0)
     size_bytes = len(node_frames.encode(frame))
@@ -271,33 +268,62 @@ def test_credit_that_found_the_queue_full_is_given_with_a_later_tick() -> None:
     assert bench.taken(WatchCredit) == []
 
 
-def test_credit_is_given_in_steps_while_more_waits() -> None:
-    bench, sink, number = standing(A)
-    value = bytes(CREDIT_STEP_BYTES // 4)
+def test_credit_is_given_in_steps_although_nobody_reads() -> None:
+    bench, _, number = standing(A)
     for revision in range(11, 21):
-        bench.receive(A, events(number, revision, event(revision, value=value)))
-    given = 0
-    for receipt in sink.receipts[:-1]:
-        bench.core.consumed(receipt)
-        given += receipt.size_bytes
-    told = [f.consumed_bytes for _, f in bench.taken(WatchCredit) if isinstance(f, WatchCredit)]
-    assert len(told) == 2
-    assert told == sorted(told)
-    assert told[-1] <= given < limits.WATCH_WINDOW_BYTES
+        large = event(revision, value=bytes(CREDIT_STEP_BYTES // 4))
+        bench.receive(A, events(number, revision, large))
+    assert len(bench.taken(WatchCredit)) == 2
 
 
-def test_a_frame_for_two_watches_counts_once_both_have_consumed_it() -> None:
-    bench, first, number = standing(A)
-    second = bench.watch(WISH)
+def test_a_watch_that_is_behind_is_paused_alone_and_goes_on_where_it_was() -> None:
+    bench, slow, number = standing(A)
+    quick = bench.watch(WISH)
     ((_, create),) = bench.watch_creates()
     bench.receive(A, WatchCreated(create.watch, 10))
-    bench.receive(A, WatchEvents((number, create.watch), 11, False, (event(11),)))
-    first.consume()
+    for revision in (11, 12, 13):  # the last was on its way
+        full = event(revision, value=bytes(bench.settings.watch_backlog_bytes))
+        bench.receive(A, WatchEvents((number, create.watch), revision, False, (full,)))
+        quick.consume()
+    assert bench.taken(WatchCancel) == [(A, WatchCancel(number))]
+    bench.unlink(A)
+    bench.link(A)
+    bench.greet(A, 1)
+    assert len(bench.watch_creates()) == 1, "only the other one is created again"
+    slow.consume()
     bench.pass_ms(1.0)
-    assert bench.taken(WatchCredit) == []
-    second.consume()
-    bench.pass_ms(1.0)
-    assert len(bench.taken(WatchCredit)) == 1
+    ((_, again),) = bench.watch_creates()
+    assert again.start_revision == 14
+    assert slow.events == quick.events
+
+
+def test_many_watches_that_are_behind_are_paused_sooner() -> None:
+    bench, _, number = standing(A)
+    other = bench.watch(WISH)
+    ((_, create),) = bench.watch_creates()
+    bench.receive(A, WatchCreated(create.watch, 10))
+    all_room = bytes(BACKLOGS_MAX * bench.settings.watch_backlog_bytes)
+    bench.receive(A, events(number, 11, event(11, value=all_room)))
+    bench.receive(A, events(create.watch, 11, event(11)))
+    other.consume()
+    bench.receive(A, events(create.watch, 12, event(12)))
+    assert bench.taken(WatchCancel) == [], "it keeps up"
+    bench.receive(A, events(create.watch, 13, event(13)))
+    assert bench.taken(WatchCancel) == [(A, WatchCancel(create.watch))]
+
+
+def test_only_a_node_that_knows_a_leader_counts_as_news() -> None:
+    bench = Bench(A)
+    bench.ready(A)
+    held = bench.core.watch(WISH, Sink(bench.core), bench.now_ms)
+    bench.receive(A, WatchCreated(held.number, 10))
+    bench.pass_ms(500.0)
+    bench.receive(A, WatchProgress((held.number,), 10))
+    heard_ms = bench.now_ms
+    bench.greet(A, 1, 0)
+    bench.pass_ms(500.0)
+    bench.receive(A, WatchProgress((held.number,), 10))
+    assert held.heard_ms == heard_ms
 
 
 def test_events_of_a_canceled_watch_are_consumed_by_nobody_and_still_counted() -> None:

@@ -42,7 +42,7 @@ class World:
     def __init__(self, luck: Random, start_revision: int) -> None:
         self.luck = luck
         self.log: list[tuple[Event, ...]] = [(), ()]  # by revision
-        self.bench = Bench(*ADDRESSES, draw=luck.randint)
+        self.bench = Bench(*ADDRESSES, draw=luck.randint, watch_backlog_bytes=luck.choice((1, 999)))
         self.nodes = {address: NodeTwin() for address in ADDRESSES}
         self.start_revision = start_revision
         self.sink: Sink = self.bench.watch(WatchCreate(0, b"k", b"l", start_revision))
@@ -99,7 +99,7 @@ class World:
         node = self.nodes[address]
         if node.outbox and address in self.bench.wire.linked:
             self.bench.receive(address, node.outbox.popleft())
-            if self.luck.random() < 0.7:
+            if self.luck.random() < 0.4:
                 self.sink.consume()
 
     def cut(self) -> None:
@@ -131,6 +131,7 @@ class World:
                 self.bench.link(address)
                 self.bench.greet(address, ADDRESSES.index(address) + 1, 1)
         for _ in range(60):
+            self.sink.consume()
             self.collect()
             self.say()
             for address in ADDRESSES:

@@ -138,6 +138,7 @@ class Bench:
         timeout_ms: float = 10_000.0,
         read_from: ReadFrom = "any",
         credentials: Credentials | None = None,
+        watch_backlog_bytes: int = 1_000,
     ) -> None:
         self.now_ms = 1_000.0
         self.wire = ScriptedWire()
@@ -148,6 +149,7 @@ class Bench:
             read_from=read_from,
             credentials=credentials or Credentials(),
             pending_max=65_536,  # quick to reach
+            watch_backlog_bytes=watch_backlog_bytes,
         )
         self.core = ClientCore(self.settings, self.wire)
         self.core.start(self.now_ms)
