@@ -287,7 +287,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: coord-0.5.0
   annotations:
-    coord/pod-checksum: "22dc0bfebd99342dc3c13ffe7456efe66a141ee9a47a7b9bc676860755df8709"
+    coord/pod-checksum: "8478092b4bce16c8409ccb9412ea9bc0298e31749aa2e6bb9e7627f010da19a7"
 spec:
   serviceName: coord-members
   replicas: 3
