@@ -6,6 +6,7 @@ from coord.workers.app.call import Sending as Sending
 from coord.workers.app.context import Context as Context
 from coord.workers.app.context import NoRetry as NoRetry
 from coord.workers.app.context import Retry as Retry
+from coord.workers.app.context import Skip as Skip
 from coord.workers.app.context import Snooze as Snooze
 from coord.workers.app.context import current_job as current_job
 from coord.workers.app.handle import AsyncJobHandle as AsyncJobHandle
@@ -109,6 +110,7 @@ from coord.workers.pipelines.job_explanation import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress
 from coord.workers.pipelines.results import Failure as Failure
+from coord.workers.pipelines.retry_plan import StageRetry as StageRetry
 from coord.workers.pipelines.run import Run as Run
 from coord.workers.pipelines.run import RunState as RunState
 from coord.workers.pipelines.run import StageState as StageState

@@ -32,6 +32,7 @@ from coord.workers.limits.store import LimitStatus, LimitView
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.results import Failure
+from coord.workers.pipelines.retry_plan import StageRetry
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
@@ -285,10 +286,27 @@ class PipelineStore:
         """Request the cancellation of a pipeline."""
     def signal(self, pipeline: str, name: str, message: str = ..., by: str = ...) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
+    def plan_retry(
+        self,
+        pipeline: str,
+        stage: str = ...,
+        *,
+        again: bool = ...,
+        removed: Collection[str] | None = ...,
+        definition: Pipeline | None = ...,
+    ) -> tuple[StageRetry, ...]:
+        """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
     def retry(
-        self, pipeline: str, stage: str = ..., *, again: bool = ..., overlap: bool = ...
+        self,
+        pipeline: str,
+        stage: str = ...,
+        *,
+        again: bool = ...,
+        overlap: bool = ...,
+        removed: Collection[str] | None = ...,
+        definition: Pipeline | None = ...,
     ) -> None:
-        """Continue a pipeline that has ended; without `again`, successful jobs are not repeated."""
+        """Continue a pipeline that has ended, and redo all that follows from what this changes."""
     def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results."""
     def results(self, pipeline: str, stage: str) -> Iterator[object]:

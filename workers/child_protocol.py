@@ -207,6 +207,8 @@ class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     rss_bytes: int = 0
     pages: tuple[tuple[int, bytes], ...] = ()
     """In place of the result, if that is a large list; see `result_pages`."""
+    skipped: str = ""
+    """Why the job has raised `Skip`; "" if it has not."""
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):

@@ -71,6 +71,17 @@ class Snooze(Exception):
         self.after_ms = after_ms
 
 
+class Skip(Exception):
+    """There is nothing to do: the job is done, without a result and without its spawned jobs.
+
+    A stage of a pipeline is skipped if all its jobs raise this, and so are the stages after it; see
+    `Stage.skip_if`. A durable function raises it in its body, and keeps what its steps have done.
+    """
+
+    def __init__(self, reason: str = "") -> None:
+        super().__init__(reason or "there was nothing to do")
+
+
 LOGGER = "job"
 WAITS_FOR = "waits for job "
 REPORT_AFTER_S = 1.0
@@ -335,8 +346,8 @@ class Context(HidesPlumbing):
         return self.attempt >= self.max_attempts
 
     def is_failure(self, error: BaseException | None) -> bool:
-        """Tell whether an exception fails this attempt; a snooze, cancel or stop does not."""
-        is_ending = isinstance(error, Snooze | WorkerStopping | Cancelled | Misfit)
+        """Tell whether an exception fails this attempt; a skip, snooze or stop does not."""
+        is_ending = isinstance(error, Skip | Snooze | WorkerStopping | Cancelled | Misfit)
         return not (error is None or is_ending or self._running.is_called_off)
 
     def is_fatal(self, error: BaseException | None) -> bool:

@@ -15,7 +15,7 @@ from contextlib import (
     nullcontext,
 )
 from functools import partial
-from typing import Any, TypeGuard
+from typing import Any, TypeGuard, cast
 
 import msgspec
 from attrs import frozen
@@ -33,6 +33,7 @@ from coord.workers.app.context import (
     DurableContext,
     NoRetry,
     Running,
+    Skip,
     Snooze,
     part_of,
 )
@@ -309,7 +310,32 @@ def conducted(function: Callable[..., object], declared: Declaration) -> Callabl
     """Return a function that has its flow run a durable function."""
 
     def conduct(flow: DurableContext, /, *args: object, **kwargs: object) -> object:
-        return flow.conduct(declared, partial(function, flow, *args, **kwargs))
+        skips: list[Skip] = []  # to the journal, a skip is a return: nothing is undone
+
+        def body(*args: object, **kwargs: object) -> object:
+            try:
+                return function(*args, **kwargs)
+            except Skip as skip:
+                skips.append(skip)
+                return None
+
+        async def async_body(*args: object, **kwargs: object) -> object:
+            try:
+                return await cast("Awaitable[object]", function(*args, **kwargs))
+            except Skip as skip:
+                skips.append(skip)
+                return None
+
+        def unless_skipped(result: object) -> object:
+            if skips:
+                raise skips[0]
+            return result
+
+        async def awaited(work: object) -> object:
+            return unless_skipped(await cast("Awaitable[object]", work))
+
+        run = partial(async_body if flow.is_async else body, flow, *args, **kwargs)
+        return (awaited if flow.is_async else unless_skipped)(flow.conduct(declared, run))
 
     return conduct
 

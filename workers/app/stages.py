@@ -20,7 +20,7 @@ from coord.workers.jobs.headers import tags_apart
 from coord.workers.jobs.options import JobOptions, options_like
 from coord.workers.jobs.templates import named_early, without
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import CheckedCall, DeclaredCall, JobTemplate, Pipeline, Stage
 
 
 def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
@@ -46,9 +46,10 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
         args: the arguments already known, in plain form.
 
     Raises:
-        Misuse: see `listed`.
+        Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
     """
-    return stage_call(job.name, job.default_options, dict(args))
+    call = stage_call(job.name, job.default_options, dict(args))
+    return DeclaredCall.checking(call, partial(job.signature.check, args))
 
 
 def with_hooks(pipeline: Pipeline, hooks: Sequence[Hooks]) -> Pipeline:
@@ -79,6 +80,7 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
     for stage in pipeline.stages:
         passed_on = [stage.for_each.stage] if stage.for_each else []
         passed_on += stage.collect.stages if stage.collect and stage.collect.arg else ()
+        passed_on += stage.input_stages
         for call in (call for name in passed_on for call in pipeline.stage(name).calls):
             if call.name not in plain_results:
                 detail = f"stage {stage.name!r}: the cluster passes on the results of {call.name}"

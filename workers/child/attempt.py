@@ -22,7 +22,7 @@ from coord.old_names.renamed import add_old_names
 from coord.process import forks
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batch_function import BatchFunction
-from coord.workers.app.context import Misfit, NoRetry, Retry, Snooze
+from coord.workers.app.context import Misfit, NoRetry, Retry, Skip, Snooze
 from coord.workers.app.hooks import handles_losses, handles_outcomes
 from coord.workers.app.lazy import lazy
 from coord.workers.app.runnable import is_coroutine as is_coroutine
@@ -549,8 +549,7 @@ class Execution:
 
     def finished(self, result: object) -> Outcome:
         """Return the outcome of a function that returned."""
-        if self.interruption is WorkerStopping and self.context.cancelled.was_seen:
-            # It may have returned early, as from a cancellation, but its work is still wanted.
+        if self._may_be_cut_short():
             return self.raised(WorkerStopping())
         self._close()
         try:
@@ -568,6 +567,13 @@ class Execution:
             pages,
         )
 
+    def _may_be_cut_short(self) -> bool:
+        """Tell whether it may have ended early, although its work or its result is still wanted."""
+        is_wanted = self.interruption is WorkerStopping or (
+            self.context.is_called_off and self.job.is_staged
+        )
+        return is_wanted and self.context.cancelled.was_seen
+
     def raised(self, error: BaseException) -> Outcome:
         """Return the outcome of a function that raised, even if the exception's own code fails."""
         self._close()
@@ -582,6 +588,9 @@ class Execution:
     def _raised(self, error: BaseException) -> Outcome:
         if isinstance(error, WorkerStopping) and self.context.stopping:
             return Stopped(self.run.run, self._took_us(), self._log())
+        if isinstance(error, Skip) and not self._may_be_cut_short():
+            reason = self._covered(sendable(message_of(error))[:MESSAGE_CHARS_MAX] or "skipped")
+            return Finished(self.run.run, self._took_us(), log=self._log(), skipped=reason)
         if isinstance(error, Snooze):
             after_ms = _wait_ms(error)
             if after_ms is not None:

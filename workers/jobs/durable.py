@@ -33,6 +33,7 @@ RECORDS, NOTES, ACTS, DEAD = "record/", "note/", "act/", "dead"  # under the pre
 STATES, STREAM_ENDS = "state/", "stream/"  # likewise
 UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
 AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a durable function
+STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
 REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
 
@@ -84,6 +85,11 @@ def started_anew(job: Job) -> Job:
     """Return a job whose journal is deleted; if it runs again, its steps get other keys."""
     mark = mark_of(job)
     return marked(job, Mark(mark.highest, mark.start + 1, mark.highest))
+
+
+def is_interrupted(job: Job, ending: JobOutcome) -> bool:
+    """Tell whether its pipeline has stopped a job, which then keeps its journal for a retry."""
+    return job.is_staged and ending.state is State.CANCELLED and ending.cause.startswith(STOPPED)
 
 
 class Start(msgspec.Struct, frozen=True, array_like=True):
@@ -238,13 +244,16 @@ class FlowKeys:
 
     def ending(self, job: Job, ending: JobOutcome, lease: int) -> list[TxnOp]:
         """Return the operations for its end; what is kept with the ending has the same lease."""
-        is_dead, is_done = ending.state is State.DEAD, ending.state is State.DONE
+        is_stopped, is_done = is_interrupted(job, ending), ending.state is State.DONE
+        is_dead = is_stopped or ending.state is State.DEAD
         # A group can replay a job that has not succeeded, which then must find no journal.
         is_kept = job.result_ttl_ms and (is_done or job.has_parent or not job.group)
         is_forwarding = is_done and job.unique and ending.unconsumed_signals
         steps: list[TxnOp]
         if is_dead:  # its next run then knows that it was replayed
             steps = [ops.put(self.prefix + DEAD.encode()), ops.delete(self.awaited)]
+            if is_stopped:  # without the entry, the journal of a cancelled job counts as expired
+                steps += [ops.put(self.history), ops.delete(self.undo)]
         elif is_kept:
             steps = [
                 ops.put(self.history, _for_redo(job), lease=lease),

@@ -30,6 +30,8 @@ class Feature(Enum):
     METERED_STARTS = "metered-starts"  #: workers report the start of a job under a rate
     RUNS = "runs"  #: runs have parameters, relative times and deadlines; backfills go in order
     PAGED_RESULTS = "paged-results"  #: a job of a pipeline returns a list larger than one value
+    # Since 0.5.0.
+    REPAIRS = "repairs"  #: pipelines keep going, skip and time out; schedules owe due times
 
 
 def announcing(places: KeyLayout, worker: str, lease: int) -> list[Put]:

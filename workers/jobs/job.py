@@ -312,6 +312,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
         pages: for a list that is stored in pages with its pipeline, the number of items of each.
             `result_msgpack` is then NOT_INLINE.
         unconsumed_signals: the names of the signals that a durable function has left, up to 100.
+        skipped: why it has raised `Skip`; "" if it has not.
     """
 
     state: State
@@ -335,6 +336,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     journal: tuple[JournalLine, ...] = ()
     pages: tuple[int, ...] = ()
     unconsumed_signals: tuple[str, ...] = ()
+    skipped: str = ""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""

@@ -24,7 +24,7 @@ from coord.protocol.requests import (
     TxnOp,
 )
 from coord.workers.jobs import order
-from coord.workers.jobs.durable import FlowKeys, started_anew
+from coord.workers.jobs.durable import FlowKeys, is_interrupted, started_anew
 from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.functions import Wanted, wanted_by
@@ -536,6 +536,8 @@ def replay(
     steps += record_job_outcome(places, job_id, job, None)
     if kv.key.startswith(at.dead):
         steps += without_entry(places, job_id, job, State.DEAD)
+    elif job.is_durable and job.is_staged:  # its pipeline may have stopped it
+        steps.append(ops.delete(FlowKeys(places, job_id).history))
     if job.group:
         name = str(job_id).encode()
         ended = places.group_ended(job.group) + name
@@ -636,7 +638,8 @@ def end_steps(
         steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:
         steps += FlowKeys(places, job_id).ending(job, ending, lease)
-        job = started_anew(job)  # as its group may keep it
+        if not is_interrupted(job, ending):
+            job = started_anew(job)  # as its group may keep it
     if job.unique and not job.unique_until_unix_ms:
         steps.append(ops.delete(places.unique(job.unique) + name))
     return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps

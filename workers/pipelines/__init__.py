@@ -9,6 +9,7 @@ run, keys                its stored progress
 store, start             `PipelineStore`, for programs
 plan                     decides the next step (no I/O)
 chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
+retry_plan, corrections  what a retry runs, also with a corrected definition (no I/O)
 results, explanation     what stages returned, and what they wait for
 """
 
@@ -29,6 +30,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.job_explanation": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
         "coord.workers.pipelines.results": "Failure",
+        "coord.workers.pipelines.retry_plan": "StageRetry",
         "coord.workers.pipelines.run": "Run RunState StageState",
         "coord.workers.pipelines.spec": "Call Collect ForEach JobTemplate Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",

@@ -25,6 +25,7 @@ from coord.workers.pipelines.job_explanation import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress
 from coord.workers.pipelines.results import Failure as Failure
+from coord.workers.pipelines.retry_plan import StageRetry as StageRetry
 from coord.workers.pipelines.run import Run as Run
 from coord.workers.pipelines.run import RunState as RunState
 from coord.workers.pipelines.run import StageState as StageState

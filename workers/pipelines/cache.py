@@ -41,7 +41,7 @@ class PipelineCache:
         self._places = places
         self._runs = runs
         self._tallies: dict[str, FollowedTallies] = {}
-        self._specs: dict[str, Pipeline] = {}
+        self._specs: dict[str, tuple[int, Pipeline]] = {}
         self._changed: set[str] = {self._id_of(key) for key in runs.keys}
         self.news = asyncio.Event()
         self.gates = StageGates(client, places.space, self.mark_changed)
@@ -64,15 +64,17 @@ class PipelineCache:
 
     async def spec(self, pipeline: str) -> Pipeline | None:
         """Return the definition of a pipeline; None if it is missing or unreadable."""
-        if pipeline not in self._specs:
+        run = self.run(pipeline)
+        since = run.create_revision if run else 0  # a retry may have replaced the definition
+        if pipeline not in self._specs or self._specs[pipeline][0] != since:
             kv = only(await self._client.get(self._places.spec(pipeline)))
             if kv is None:
                 return None
             try:
-                self._specs[pipeline] = decode_pipeline(kv.value)
+                self._specs[pipeline] = since, decode_pipeline(kv.value)
             except Misuse:
                 return None
-        return self._specs[pipeline]
+        return self._specs[pipeline][1]
 
     async def tallies(self, pipeline: str) -> FollowedTallies:
         """Return the job counts of a pipeline, read on the first call."""

@@ -16,7 +16,7 @@ from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import skips_dead
 from coord.workers.jobs.templates import without
-from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage, timeout_ms
 
 STAGES_MAX = 200  # all are in one value, which every step rewrites
 JOBS_MAX = 100_000  # jobs listed in the pipeline
@@ -45,6 +45,7 @@ def check(pipeline: Pipeline) -> None:
         raise _wrong(f"{len(pipeline.stages)} stages; {STAGES_MAX} are allowed")
     if not 1 <= pipeline.keep_ms <= LEASE_TTL_MS_MAX:
         raise _wrong(f"keep_ms {pipeline.keep_ms}; 1 to {LEASE_TTL_MS_MAX}")
+    check_whole("timeout, in ms", timeout_ms(pipeline.timeout), 0, TIME_MS_MAX)
     _check_names(pipeline)
     count = sum(len(stage.jobs) for stage in pipeline.stages)
     if count > JOBS_MAX:
@@ -52,8 +53,11 @@ def check(pipeline: Pipeline) -> None:
     fed = {name for stage in pipeline.stages for name in stage.feeds}
     for stage in pipeline.stages:
         _check_stage(stage, stage.name in fed)
+        _check_timeout(stage)
         _check_when(stage, pipeline)
     _check_order(pipeline)
+    for stage in pipeline.stages:
+        _check_sources(stage, pipeline, fed)
     _check_store_leaves(pipeline)
     _check_order_keys(pipeline)
 
@@ -100,7 +104,7 @@ def _check_form(stage: Stage) -> None:
     for source in (stage.for_each, stage.collect):
         if isinstance(source, ForEach | Collect) and not isinstance(source.call, JobTemplate):
             raise _wrong(f"{what}: give the job of {type(source).__name__} as template(job)")
-    for names in (stage.after, stage.feeds, getattr(stage.collect, "stages", ())):
+    for names in (stage.after, stage.feeds, stage.removes, getattr(stage.collect, "stages", ())):
         if isinstance(names, str):
             raise _wrong(f"{what}: give the names of stages as a tuple: ({names!r},)")
 
@@ -113,7 +117,7 @@ def _check_names(pipeline: Pipeline) -> None:
             raise _wrong(f"two stages are named {stage.name!r}")
         names.add(stage.name)
     for stage in pipeline.stages:
-        for other in (*stage.needs, *stage.feeds):
+        for other in (*stage.needs, *stage.feeds, *(stage.removes or ())):
             if other not in names:
                 raise _wrong(f"stage {stage.name!r} names stage {other!r}, which is not there")
 
@@ -127,8 +131,11 @@ def _check_stage(stage: Stage, is_fed: bool) -> None:
         raise _wrong(f"{what} has no jobs, and no stage feeds it")
     if (stage.retries > 0) != (stage.on_failure == "retry") or stage.retries < 0:
         raise _wrong(f"{what}: retries go with on_failure 'retry', at least 1")
-    if len(set(stage.added_args)) < len(stage.added_args):
+    own = [name for name in stage.added_args if name not in stage.inputs]
+    if len(set(own)) < len(own):
         raise _wrong(f"{what}: arg, failures_arg and id_arg need different names")
+    if len({*stage.added_args}) < len(stage.added_args) or "" in stage.inputs:
+        raise _wrong(f"{what}: each of its inputs needs an argument of its own")
     if stage.gate is not None:
         check_condition(what, stage.gate, ALLOWED)
     for number, call in enumerate(stage.jobs):
@@ -143,6 +150,28 @@ def _check_stage(stage: Stage, is_fed: bool) -> None:
             raise _wrong(f"{what} collects from no stage")
 
 
+def _check_timeout(stage: Stage) -> None:
+    what = f"stage {stage.name!r}"
+    check_whole(f"{what}: gate_timeout, in ms", timeout_ms(stage.gate_timeout), 0, TIME_MS_MAX)
+    if stage.gate_timeout and stage.gate is None:
+        raise _wrong(f"{what}: gate_timeout needs a gate; jobs have a total_limit")
+    if stage.on_timeout != "fail" and not stage.gate_timeout:
+        raise _wrong(f"{what}: on_timeout needs gate_timeout")
+
+
+def _check_sources(stage: Stage, pipeline: Pipeline, fed: Collection[str]) -> None:
+    """Refuse inputs that are no single result, and the removal of what may not be there yet."""
+    for arg, name in stage.inputs.items():
+        if isinstance(name, str):
+            source = pipeline.stage(name)
+            if source.for_each is not None or len(source.jobs) > 1 or name in fed:
+                detail = f"stage {name!r} can have several jobs; ({name!r},) gives their results"
+                raise _wrong(f"stage {stage.name!r}, input {arg!r}: {detail}")
+    for name in stage.removes or ():
+        if name not in _strictly_before(stage.name, pipeline, set()):
+            raise _wrong(f"stage {stage.name!r} removes {name!r}, but does not wait for its end")
+
+
 def _check_when(stage: Stage, pipeline: Pipeline) -> None:
     """Refuse stages that would wait for ever after a failure, or without one."""
     what = f"stage {stage.name!r} with when {stage.when!r}"
@@ -153,6 +182,8 @@ def _check_when(stage: Stage, pipeline: Pipeline) -> None:
         return
     if not stage.awaits:
         raise _wrong(f"{what} waits for no stage: name one in `after`")
+    if stage.skip_if != "any":
+        raise _wrong(f"{what} runs whether other stages are skipped or not: leave out skip_if")
     if stage.feeds:
         raise _wrong(f"{what} cannot feed other stages")
     gate = () if stage.gate is None else tuple(leaves(stage.gate))
@@ -166,8 +197,9 @@ def _check_order_keys(pipeline: Pipeline) -> None:
     for stage in pipeline.stages:
         keys = {call.order.key for call in stage.calls if call.order and not skips_dead(call.order)}
         blocking[stage.name] = keys
-        if keys and stage.on_failure != "stop":
-            detail = f"with on_failure={stage.on_failure!r}, its order keys need on_dead='skip'"
+        if keys and (stage.on_failure != "stop" or not pipeline.fail_fast):
+            policy = f"on_failure={stage.on_failure!r}" if pipeline.fail_fast else "fail_fast=False"
+            detail = f"with {policy}, its order keys need on_dead='skip'"
             raise _wrong(f"stage {stage.name!r}: {detail}, or a dead job would block it")
     for stage in pipeline.stages:
         keys = {call.order.key for call in stage.calls if call.order and stage.when != "success"}

@@ -18,7 +18,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import forget_for_ever
 from coord.workers.pipelines.keys import PipelineKeys
-from coord.workers.pipelines.stepper import Stepper
+from coord.workers.pipelines.stepper import RetryChildren, Stepper
 from coord.workers.steward.chore import Tenure
 
 STEPS_AT_ONCE = 32
@@ -31,7 +31,8 @@ class PipelineChore:
 
     name = "pipelines"
 
-    def __init__(self, timer: Timer) -> None:
+    def __init__(self, timer: Timer, children: RetryChildren | None = None) -> None:
+        self._children = children
         self._timer = timer
 
     async def run(self, term: Tenure) -> None:
@@ -44,7 +45,7 @@ class PipelineChore:
                 view.follow_runs(),
                 view.follow_groups(runs.revision),
                 view.gates.follow(),
-                self._work(Stepper(term, site, view), view),
+                self._work(Stepper(term, site, view, self._children), view),
                 forget_for_ever(term, self._timer),
             )
 

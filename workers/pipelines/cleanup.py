@@ -22,6 +22,7 @@ from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.transitions import Move, purge_dead
+from coord.workers.pipelines.journals import forget_stopped
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
@@ -90,6 +91,8 @@ async def clear(
     for prefix in (places.jobs(pipeline), places.groups(pipeline), places.stops_of(pipeline)):
         some = ops.get(prefix, prefix=True, limit=SLICE_KEYS, keys_only=True)
         while kvs := range_replies(await client.txn(success=[some]))[0].kvs:
+            if not await forget_stopped(client, places.space, [kv.key for kv in kvs], guards):
+                return False
             slice_ = ops.delete(prefix, range_end=kvs[-1].key + b"\0")
             if not (await client.txn(guards, [slice_])).succeeded:
                 return False
@@ -113,6 +116,8 @@ async def clear_stage(
     for prefix in (*added, places.results(pipeline, stage.name), space.group_kept(group), ended):
         some = ops.get(prefix, prefix=True, limit=SLICE_JOBS, keys_only=True)
         if kvs := range_replies(await client.txn(success=[some]))[0].kvs:
+            if not await forget_stopped(client, space, [kv.key for kv in kvs], guards):
+                return False
             names = [kv.key.removeprefix(ended).decode() for kv in kvs] if prefix == ended else []
             purges = await _purges(client, space, list(map(JobId.parse, names)))
             gone = ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))

@@ -1,6 +1,6 @@
 """The keys of pipelines in the store (ID: 20 hexadecimal digits, in order of their start).
 
-    pipeline/spec/ID               its definition, which never changes            value: Pipeline
+    pipeline/spec/ID               its definition; only a retry changes it        value: Pipeline
     pipeline/jobs/ID/STAGE/aNNNN   listed jobs that are too many for the spec     value: Calls
     pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs, or "kHASH"           value: Calls
     pipeline/jobs/ID/STAGE/kHASH   the added job with a unique key                value: Calls

@@ -6,8 +6,6 @@ transactions that require the run to be unchanged, so nothing is done twice.
 
 The job counts come from a watch and may be outdated, but only in one direction: jobs that have
 ended may still count as open. For the other direction, the transaction has a condition.
-
-`taken_up` returns the run with which an ended pipeline continues.
 """
 
 import math
@@ -17,9 +15,8 @@ from typing import TypeAlias
 import msgspec
 from attrs import field, frozen
 
-from coord.errors import ErrorCode, Refused, error_from
+from coord.durations import exact_text
 from coord.old_names.renamed import add_old_names
-from coord.workers.errors import NothingToRetry
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import (
     AllOf,
@@ -35,6 +32,7 @@ from coord.workers.gates.conditions import (
     condition_text,
     evaluate,
     holds_if,
+    leaves,
     next_time,
     signal_state,
     store_leaves,
@@ -45,20 +43,17 @@ from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
     STAGE_ENDED_WELL,
-    Cursor,
     Run,
     RunState,
     StageRun,
     StageState,
 )
-from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
+from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen, timeout_ms
 from coord.workers.pipelines.stops import failure_cause
 from coord.workers.pipelines.tally import Tally
 
+CAUSES_NAMED = 3  # of a run in which several stages have failed
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
-
-
-# --- the next step --------------------------------------------------------------------------------
 
 
 @frozen
@@ -130,8 +125,8 @@ def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:
     if _clearing(run):
         return run  # no gate may open by results that are being deleted
     while True:
-        failed = _fail(spec, _stop(run, facts), facts)
-        further = _settle(spec, _stop(failed, facts), facts)
+        failed = _fail(spec, _stop(spec, run, facts), facts)
+        further = _settle(spec, _stop(spec, failed, facts), facts)
         if further == run:
             return run
         run = further
@@ -178,14 +173,28 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
     }
     if after.state is RunState.STOPPING and _IN_HAND.intersection(moved.values()):
         return tuple(name for name, at in after.stages.items() if at.state in STAGE_ENDED)
-    return tuple(name for name, state in moved.items() if state is StageState.DONE)
+    complete = {StageState.DONE, StageState.SKIPPED}
+    return tuple(
+        name
+        for name, state in moved.items()
+        if state in complete
+        or (not after.fail_fast and before.stages[name].state is StageState.RUNNING)
+    )
 
 
 def next_check_unix_ms(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
     """Return when time alone may advance the run; None for never."""
     waiting = [stage.gate for stage in spec.stages if _waits(run, stage) and stage.gate is not None]
     times = [next_time(gate, now_unix_ms) for gate in waiting]
-    return min((time for time in times if time is not None), default=None)
+    times += [_gate_closes_unix_ms(stage, run) for stage in at_their_gates(spec, run)]
+    times.append(run.overdue_unix_ms)
+    return min((time for time in times if time and time > now_unix_ms), default=None)
+
+
+def _gate_closes_unix_ms(stage: Stage, run: Run) -> int:
+    """Return when a stage that waits only for its gate has waited too long; 0 for never."""
+    since = max(run.stages[name].since_unix_ms for name in (stage.name, *stage.awaits))
+    return since + timeout_ms(stage.gate_timeout) if stage.gate_timeout else 0
 
 
 def at_their_gates(spec: Pipeline, run: Run) -> list[Stage]:
@@ -252,6 +261,8 @@ def _fail(spec: Pipeline, run: Run, facts: Facts) -> Run:
     This comes before all other steps: after a dead job, workers cancel jobs of other stages by
     themselves, and these stages have neither failed nor ended.
     """
+    if not run.fail_fast:
+        return run  # see `_run_stage`
     stopped = stopped_stages(run, facts)
     failing = {
         stage.name: tally
@@ -277,16 +288,24 @@ def with_failure(run: Run, stage: str, cause: str, now_unix_ms: int) -> Run:
     return run.with_stage(stage, failed)
 
 
-def _stop(run: Run, facts: Facts) -> Run:
-    """Return the run; it is stopping if it is cancelled or a stage has failed."""
+def _stop(spec: Pipeline, run: Run, facts: Facts) -> Run:
+    """Return the run; it is stopping if it is cancelled or overdue, or fails fast."""
     if run.failed or run.state in RUN_ENDED:
         return run
-    for name, why in run.causes.items():
-        # After a cancel, this is a clean-up that has failed.
-        cause = (f"{run.cause}; then " if run.cause else "") + failure_cause(name, why)
+    is_overdue = 0 < run.overdue_unix_ms <= facts.now_unix_ms and run.state is RunState.RUNNING
+    is_settled = all(at.state in STAGE_ENDED for at in run.stages.values())
+    if run.causes and (run.fail_fast or is_settled or is_overdue or run.cause):
+        causes = [failure_cause(name, why) for name, why in run.causes.items()]
+        cause = causes[0] if run.fail_fast else "; ".join(causes[:CAUSES_NAMED])
+        if run.cause:  # of a cancel
+            cause = f"{run.cause}; {'then' if run.fail_fast else 'also'} {cause}"
         return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
     if run.state is RunState.STOPPING:
         return run
+    if is_overdue:
+        left = ", ".join(name for name, at in run.stages.items() if at.state not in STAGE_ENDED)
+        cause = f"timeout of {exact_text(timeout_ms(spec.timeout))} exceeded; not ended: {left}"
+        return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
     for reason in (facts.cancel, facts.soft_cancel):
         if reason is not None:
             return msgspec.structs.replace(run, state=RunState.STOPPING, cause=reason)
@@ -303,7 +322,7 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
         if stage.name in stopped:
             after = _stop_stage(before, facts.tally(stage.name))
         elif before.state is not StageState.WAITING:
-            after = _run_stage(stage, before, facts)
+            after = _run_stage(stage, before, facts, fail_fast=run.fail_fast)
         elif any(facts.tally(name).open for name in stopped):
             continue  # what cleans up after a failure must not overlap with the stopped jobs
         else:
@@ -337,18 +356,36 @@ def _stop_stage(at: StageRun, tally: Tally) -> StageRun:
     if at.state in _IN_HAND and tally.open:
         return at
     whole = at.state is StageState.RUNNING and tally.done >= at.released and not tally.failed
-    state = StageState.DONE if whole else StageState.CANCELLED
-    return msgspec.structs.replace(at, state=state)
+    if whole:
+        return _completed(at, tally)
+    return msgspec.structs.replace(at, state=StageState.CANCELLED)
+
+
+def _completed(at: StageRun, tally: Tally) -> StageRun:
+    if tally.skipped and len(tally.skipped) == len(tally.ended):
+        cause = tally.skipped[min(tally.skipped)]
+        return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
+    return msgspec.structs.replace(at, state=StageState.DONE)
 
 
 def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
     awaited = (run.stages[name].state for name in stage.awaits)
     if stage.when == "failure" and STAGE_ENDED_WELL.issuperset(awaited):
         return msgspec.structs.replace(at, state=StageState.SKIPPED)
-    found = verdict(stage, run, facts)
-    if not found.holds:
-        cause = _why_never(stage, facts)
-        return msgspec.structs.replace(at, state=StageState.FAILED, cause=cause) if cause else at
+    if any(run.stages[name].state not in STAGE_ENDED for name in stage.awaits):
+        found = None
+    elif any(facts.tally(name).open for name in stage.awaits if name in run.causes):
+        return at
+    elif skipped := _skipping(stage, run):
+        cause = f"stage {skipped} was skipped"
+        return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
+    else:
+        found = verdict(stage, run, facts)
+    if found is None or not found.holds:
+        ending = _never_opens(stage, run, facts) or _timed_out(stage, run, facts, found)
+        return (
+            at if ending is None else msgspec.structs.replace(at, state=ending[0], cause=ending[1])
+        )
     return msgspec.structs.replace(
         at,
         state=StageState.OPEN,
@@ -357,29 +394,72 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
     )
 
 
-def _why_never(stage: Stage, facts: Facts) -> str:
-    """Return why the gate of a stage cannot open any more; "" if it can."""
-    observed = facts.observed.get(stage.name)
-    if observed is None or holds_if(gate_of(stage), lambda leaf: leaf not in observed.impossible):
+def _skipping(stage: Stage, run: Run) -> str:
+    """Return the awaited stage with which a stage is skipped; "" if it is not."""
+    states = {name: run.stages[name].state for name in stage.awaits}
+    skipped = [name for name, state in states.items() if state is StageState.SKIPPED]
+    if stage.when != "success" or not skipped or not STAGE_ENDED_WELL.issuperset(states.values()):
         return ""
-    leaf = next(leaf for leaf in store_leaves(stage.gate) if leaf in observed.impossible)
-    return f"it waits until {condition_text(leaf)}, but {observed.states[leaf].by}"
+    is_enough = {"any": True, "all": len(skipped) == len(states), "never": False}[stage.skip_if]
+    return skipped[0] if is_enough else ""
 
 
-def _run_stage(stage: Stage, at: StageRun, facts: Facts) -> StageRun:
+def _never_opens(stage: Stage, run: Run, facts: Facts) -> tuple[StageState, str] | None:
+    """Return how a waiting stage ends if what it waits for cannot happen any more, and why."""
+    observed = facts.observed.get(stage.name)
+    lost: dict[Leaf, tuple[StageState, str]] = {}
+    for leaf in leaves(gate_of(stage)):
+        if observed is not None and leaf in observed.impossible:
+            lost[leaf] = StageState.FAILED, observed.states[leaf].by
+        elif isinstance(leaf, Ended | Size) and not _state(leaf, stage, run, facts).holds:
+            state = run.stages[leaf.stage].state
+            if state is StageState.DONE and isinstance(leaf, Size):
+                lost[leaf] = StageState.FAILED, f"that stage has ended with {facts.size(leaf)}"
+            elif state is StageState.SKIPPED:
+                lost[leaf] = state, "that stage was skipped"
+            elif state in STAGE_ENDED and not run.fail_fast:
+                lost[leaf] = StageState.CANCELLED, f"that stage is {state.value}"
+    if holds_if(gate_of(stage), lambda leaf: leaf not in lost):
+        return None
+    # A clean-up after this stage must not begin while a stage before it still runs.
+    if any(run.stages[name].state not in STAGE_ENDED for name in stage.awaits):
+        return None
+    leaf, (state, why) = next(iter(lost.items()))
+    return state, f"it waits until {condition_text(leaf)}, but {why}"
+
+
+def _timed_out(
+    stage: Stage, run: Run, facts: Facts, found: Evaluation | None
+) -> tuple[StageState, str] | None:
+    """Return how a stage ends that has waited too long for its gate, and why."""
+    is_read = stage.name in facts.observed or not store_leaves(stage.gate)
+    if (
+        found is None
+        or not is_read
+        or not 0 < _gate_closes_unix_ms(stage, run) <= facts.now_unix_ms
+    ):
+        return None
+    waited = exact_text(timeout_ms(stage.gate_timeout))
+    state = StageState.FAILED if stage.on_timeout == "fail" else StageState.SKIPPED
+    return state, f"it has waited {waited} in vain until {found.missing_text()}"
+
+
+def _run_stage(stage: Stage, at: StageRun, facts: Facts, *, fail_fast: bool) -> StageRun:
     tally = facts.tally(stage.name)
     if at.reviving:
         return at if facts.to_revive(stage.name) else msgspec.structs.replace(at, reviving=False)
-    if tally.failed and _is_final(stage, at):
+    if tally.failed and fail_fast and _is_final(stage, at):
         return at  # for `_fail`
     # The counts may be older than the run: no open job may also mean that none was seen yet.
     if at.state is StageState.OPEN or tally.open or len(tally.ended) < at.released:
         return at
+    if tally.failed and _is_final(stage, at):
+        return msgspec.structs.replace(at, state=StageState.FAILED, cause=_failures(tally))
     if tally.failed and stage.on_failure == "retry":
         return msgspec.structs.replace(
             at, state=StageState.OPEN, reviving=True, rounds=at.rounds + 1
         )
-    return msgspec.structs.replace(at, state=StageState.DONE)
+    return _completed(at, tally)
 
 
 def _is_final(stage: Stage, at: StageRun) -> bool:
@@ -395,100 +475,8 @@ def _own_failures(tally: Tally) -> set[str]:
 def _failures(tally: Tally) -> str:
     failed = _own_failures(tally) or tally.failed
     first, others = min(failed), len(failed) - 1
-    return f"job {first} is {tally.ended[first].value}" + (f", and {others} more" if others else "")
-
-
-# --- continuing a pipeline that has ended ---------------------------------------------------------
-
-
-def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:
-    """Return the new run for a pipeline that has ended.
-
-    Jobs that are dead, cancelled or expired return to their queues unchanged, and stages that never
-    opened wait again. A stage that runs anew is cleared first, and then gets new jobs.
-
-    Args:
-        spec: the definition of the pipeline.
-        run: the ended run.
-        stage: the first stage to retry; "" for all stages that did not succeed.
-        now_unix_ms: the current time.
-        again: whether `stage` and all that follows from it run anew.
-
-    Raises:
-        Misuse: there is no such stage.
-        NothingToRetry: all stages have succeeded, and none was named.
-        Refused: a stage would not be retried, or would lose jobs; the message names it.
-    """
-    if (stage or again) and stage not in run.stages:
-        detail = f"stage {stage!r}; there are {', '.join(run.stages)}"
-        raise error_from(ErrorCode.INVALID_OPTION, detail)
-    asked = later_than(spec, stage) if stage else set(run.stages)
-    for name, at in run.stages.items():
-        if at.state is StageState.FAILED and name not in asked:
-            raise Refused(f"stage {name} failed, and it does not come after {stage}: retry that")
-    unfinished = {name for name, at in run.stages.items() if at.state not in STAGE_ENDED_WELL}
-    if not unfinished and not stage:
-        raise NothingToRetry
-    anew = set(asked) if again else set()
-    for each in spec.stages:
-        if each.when != "success" and unfinished.intersection(each.awaits):
-            anew |= later_than(spec, each.name)  # it has answered a failure that is being undone
-    _check_feeds(spec, run, anew)
-    stages = dict(run.stages)
-    for each in spec.stages:
-        if each.name in {stage, *unfinished, *anew}:
-            stages[each.name] = _again(each, stages[each.name], now_unix_ms, anew=each.name in anew)
-    return msgspec.structs.replace(
-        run,
-        stages=stages,
-        state=RunState.RUNNING,
-        cause="",
-        failed=False,
-        ended_unix_ms=0,
-        retries=run.retries + 1,
-    )
-
-
-def later_than(spec: Pipeline, stage: str) -> set[str]:
-    """Return a stage and all stages that wait for it, directly or indirectly."""
-    found = {stage}
-    grown = True
-    while grown:
-        grown = False
-        for other in spec.stages:
-            if other.name not in found and found & set(other.needs):
-                found.add(other.name)
-                grown = True
-    return found
-
-
-def _check_feeds(spec: Pipeline, run: Run, anew: set[str]) -> None:
-    """Refuse to clear added jobs that would not come back; they do not say who added them."""
-    opened = [each for each in spec.stages if run.stages[each.name].opened_unix_ms]
-    cleared = {fed for each in opened if each.name in anew for fed in each.feeds}
-    for each in opened:
-        if each.name not in anew and (shared := cleared.intersection(each.feeds)):
-            raise Refused(
-                f"stage {min(shared)} would lose the jobs that {each.name} added to it: run again "
-                "from a stage before all that feed it, or start the pipeline anew"
-            )
-
-
-def _again(stage: Stage, at: StageRun, now_unix_ms: int, *, anew: bool) -> StageRun:
-    at = msgspec.structs.replace(
-        at,
-        since_unix_ms=now_unix_ms,
-        rounds=0,
-        cause="",
-        when=stage.when,
-        last_round=stage.last_round,
-    )
-    if at.opened_unix_ms and not anew:
-        return msgspec.structs.replace(at, state=StageState.OPEN, reviving=True)
-    state = StageState.CLEARING if at.opened_unix_ms else StageState.WAITING
-    return msgspec.structs.replace(
-        at, state=state, cursor=Cursor(), released=0, reviving=False, opened_unix_ms=0, opened_by=()
-    )
+    more, error = f", and {others} more" if others else "", tally.errors.get(first)
+    return f"job {first} is {tally.ended[first].value}{more}" + (f": {error}" if error else "")
 
 
 add_old_names(__name__)

@@ -70,23 +70,21 @@ class StagePages:
         Raises:
             Misuse: a stored page is invalid, or the results are too large for an argument.
         """
+        added = await self._added_args()
         if self.stage.jobs:
             if page < INLINE_PAGE:
-                yield INLINE_PAGE, partial(_from, self._with_pipeline_id(self.stage.jobs))
-        elif self.stage.for_each is not None:
-            async for found in self._each(self.stage.for_each, page):
+                yield INLINE_PAGE, partial(_from, _with_args(self.stage.jobs, added))
+        elif (each := self.stage.for_each) is not None:
+            each = msgspec.structs.replace(each, call=_with_args((each.call,), added)[0])
+            async for found in self._each(each, page):
                 yield found
         elif self.stage.collect is not None:
             if page < "c":
-                yield (
-                    "c",
-                    partial(
-                        _from, self._with_pipeline_id((await self._collect(self.stage.collect),))
-                    ),
-                )
+                collecting = await self._collect(self.stage.collect)
+                yield "c", partial(_from, _with_args((collecting,), added))
         else:
             async for name, calls in self._kept(page, "a", "b"):
-                yield name, partial(_from, self._with_pipeline_id(calls))
+                yield name, partial(_from, _with_args(calls, added))
         if self.is_fed:
             async for name, calls in self._kept(page, "s", "t"):
                 yield name, partial(_from, calls)
@@ -114,7 +112,7 @@ class StagePages:
             return
         space = self.places.space
         async for job, ending in endings(self.client, space, self.pipeline, each.stage, after):
-            if ending.state is State.DONE:
+            if ending.state is State.DONE and not ending.skipped:
                 yield f"e{job}", partial(self._calls_for, each, job, ending)
 
     async def _calls_for(
@@ -131,18 +129,18 @@ class StagePages:
                 return
             parts = _from(found if isinstance(found, list) and not each.whole else [found], first)
         async for part in parts:
-            yield self._with_pipeline_id((each.call.with_arg(each.arg, part),))[0]
+            yield each.call.with_arg(each.arg, part)
 
     async def _collect(self, collect: Collect) -> JobTemplate:
         call = collect.call
         if collect.arg:
-            call = call.with_arg(collect.arg, await _all(self._results(collect)))
+            call = call.with_arg(collect.arg, await _all(self._results(collect.stages)))
         if collect.failures_arg:
             call = call.with_arg(collect.failures_arg, await _all(self._failures(collect)))
         return call
 
-    async def _results(self, collect: Collect) -> AsyncIterator[object]:
-        for stage in collect.stages:
+    async def _results(self, stages: Sequence[str]) -> AsyncIterator[object]:
+        for stage in stages:
             async for found in results(self.client, self.places.space, self.pipeline, stage):
                 yield found
 
@@ -165,10 +163,24 @@ class StagePages:
         cause = self.causes.get(stage, "")
         return failures(self.client, self.places.space, self.pipeline, stage, cause)
 
-    def _with_pipeline_id(self, calls: Calls) -> Calls:
-        if not self.stage.id_arg:
-            return calls
-        return tuple(call.with_arg(self.stage.id_arg, self.pipeline) for call in calls)
+    async def _added_args(self) -> dict[str, object]:
+        """Return the arguments that all its own jobs get: its inputs and the pipeline's id."""
+        added: dict[str, object] = {self.stage.id_arg: self.pipeline} if self.stage.id_arg else {}
+        for arg, source in self.stage.inputs.items():
+            if not isinstance(source, str):
+                added[arg] = await _all(self._results(source))
+            elif len(found := await _all(self._results((source,)))) > 1:
+                detail = f"input {arg!r} takes one result, and stage {source} has {len(found)}"
+                raise error_from(ErrorCode.INVALID_OPTION, detail)
+            else:
+                added[arg] = found[0] if found else None
+        return added
+
+
+def _with_args(calls: Calls, added: Mapping[str, object]) -> Calls:
+    if not added:
+        return calls
+    return tuple(msgspec.structs.replace(call, args={**call.args, **added}) for call in calls)
 
 
 async def _from(items: Sequence[T], first: int) -> AsyncIterator[T]:

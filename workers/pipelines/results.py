@@ -92,9 +92,9 @@ async def endings(
 async def results(
     client: KeyStore, places: KeyLayout, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
-    """Yield the result of each successful job of a stage, including None."""
+    """Yield the result of each successful job of a stage that has not skipped, including None."""
     async for job, ending in endings(client, places, pipeline, stage):
-        if ending.state is State.DONE:
+        if ending.state is State.DONE and not ending.skipped:
             found = await whole_result(client, places, group_of(pipeline, stage), job, ending)
             if codecs is not None:
                 found = await unblocking(codecs, partial(codecs.decode, ending.name, RESULT, found))

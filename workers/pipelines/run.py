@@ -27,8 +27,8 @@ class StageState(Enum):
     RUNNING = "running"  #: all jobs are enqueued, and not all have ended
     DONE = "done"  #: succeeded, or its failures are ignored
     FAILED = "failed"  #: ended because a job failed
-    CANCELLED = "cancelled"  #: ended because the pipeline was stopped
-    SKIPPED = "skipped"  #: it runs only after a failure, and there was none
+    CANCELLED = "cancelled"  #: the pipeline was stopped, or a failure has held it back
+    SKIPPED = "skipped"  #: it was not needed: see `Skip`, `Stage.skip_if` and `Stage.when`
     CLEARING = "clearing"  #: it is to run anew, and its earlier results are being deleted
 
 
@@ -68,9 +68,10 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
         rounds: how often its policy has retried failed jobs.
         opened_unix_ms: when it opened; 0 if it has not.
         opened_by: the conditions that opened its gate, as text.
-        cause: why it failed.
+        cause: why it failed, was held back or was skipped.
         checked: whether the arguments of its jobs were checked against their functions; see `Job`.
-        when, last_round: as in its `Stage`; for workers, which do not read the definition.
+        when, last_round: as in its `Stage`; for workers, which do not read the definition. Without
+            `fail_fast`, no job stops others, so `last_round` is None.
         hooked: whether `before_enqueue` has seen its jobs with all their arguments.
     """
 
@@ -119,6 +120,8 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
         tags: added to the tags of each job that a stage enqueues.
         info: its due time and parameters, which its jobs get; None if it has none.
         may_overlap: whether its schedule allowed several runs at once when it was started.
+        fail_fast: as in its definition.
+        overdue_unix_ms: when its timeout ends; 0 for never.
     """
 
     name: str
@@ -136,6 +139,8 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     tags: tuple[str, ...] = ()
     info: RunInfo | None = None
     may_overlap: bool = False
+    fail_fast: bool = True
+    overdue_unix_ms: int = 0
 
     @property
     def title(self) -> str:

@@ -6,12 +6,14 @@ one of three ways: they are listed (`jobs`), there is one for each result of an 
 can add jobs to any stage that `feeds` names.
 """
 
-from typing import TYPE_CHECKING, Literal, Self
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
 
 import msgspec
 from msgspec.structs import astuple
 
-from coord.aliases import ALIAS, AliasedMeta, Duration
+from coord.aliases import ALIAS, AliasedMeta, Duration, milliseconds, seconds
+from coord.durations import parse_ms
 from coord.workers.gates.conditions import (
     Condition,
     Ended,
@@ -30,6 +32,10 @@ from coord.workers.jobs.templates import limit_names
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "always"]
+if TYPE_CHECKING:
+    Timeout: TypeAlias = Duration | str
+else:
+    Timeout = float | str  # stored as seconds
 
 
 class JobTemplate(
@@ -135,6 +141,19 @@ class CheckedCall(JobTemplate, frozen=True):
     __hash__ = JobTemplate.__hash__
 
 
+class DeclaredCall(JobTemplate, frozen=True, dict=True):
+    """A template that knows its function, so that a stage can check the arguments that it adds."""
+
+    __eq__, __hash__ = CheckedCall.__eq__, JobTemplate.__hash__
+
+    @classmethod
+    def checking(cls, call: JobTemplate, check: Callable[[Collection[str]], None]) -> Self:
+        """Return a call with a function that refuses wrong names of added arguments."""
+        made = cls(*astuple(call))
+        vars(made)["check"] = check
+        return made
+
+
 class ForEach(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """One job for each result of the jobs of `stage`; for a result that is a list, one per item.
 
@@ -178,10 +197,10 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         after: stages that must succeed before it opens, in addition to those of `for_each` and
             `collect`.
         gate: a further condition: any that a `Gate` can have, or one on other stages.
-        on_failure: what a failed job means. "stop": the stage and the pipeline have failed, and all
-            other jobs are cancelled at once. "continue": the failure is ignored. "retry": once all
-            jobs have ended, the failed ones are run again, in up to `retries` rounds; after that,
-            as for "stop".
+        on_failure: what a failed job means. "stop": the stage and the pipeline fail; see
+            `Pipeline.fail_fast`. "continue": the failure is ignored. "retry": once all jobs have
+            ended, the failed ones are run again, in up to `retries` rounds; after that, as for
+            "stop".
         retries: the number of these rounds.
         feeds: later stages to which jobs of this one may add jobs.
         id_arg: the name of an argument that gives each listed or collecting job the pipeline's id.
@@ -189,6 +208,16 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
             them fails or is stopped by a failure; otherwise this stage is skipped. "always": in any
             way. The last two are not stopped by failures of other stages, and "always" only by a
             hard cancel.
+        inputs: further arguments for each of its jobs. The name of a stage stands for the result of
+            its only job, or None if it has none; a tuple of names for the list of all results.
+        skip_if: how many of the stages that it waits for must be skipped for it to be skipped too.
+        gate_timeout: how long it may wait for its gate once those stages have ended; 0 for ever.
+        on_timeout: whether it then fails or is skipped.
+        removes: the stages whose output its jobs delete, which a retry must then make again. A
+            retry does not guess this for a stage with when="always"; () says that there is none.
+
+    Raises:
+        BadArguments: the function of a `template` does not take the arguments that it would get.
     """
 
     name: str
@@ -202,6 +231,25 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     feeds: tuple[str, ...] = ()
     id_arg: str = ""
     when: StageWhen = "success"
+    inputs: dict[str, str | tuple[str, ...]] = {}
+    skip_if: Literal["any", "all", "never"] = "any"
+    gate_timeout: Timeout = 0
+    on_timeout: Literal["fail", "skip"] = "fail"
+    removes: tuple[str, ...] | None = None
+
+    def __post_init__(self) -> None:
+        _as_seconds(self, "gate_timeout")
+        source: Any = self.for_each or self.collect
+        calls: object = self.jobs if source is None else (getattr(source, "call", None),)
+        for call in calls if isinstance(calls, tuple | list) else ():
+            if isinstance(call, DeclaredCall) and "check" in vars(call):
+                vars(call)["check"](self.added_args)
+
+    @property
+    def input_stages(self) -> tuple[str, ...]:
+        """The stages that `inputs` names."""
+        named = ((each,) if isinstance(each, str) else each for each in self.inputs.values())
+        return tuple(name for names in named for name in names)
 
     @property
     def calls(self) -> tuple[JobTemplate, ...]:
@@ -212,7 +260,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     @property
     def added_args(self) -> tuple[str, ...]:
         """The names of the arguments that the pipeline adds to `calls`."""
-        names = [self.id_arg]
+        names = [self.id_arg, *self.inputs]
         if self.for_each is not None:
             names.append(self.for_each.arg)
         if self.collect is not None:
@@ -227,7 +275,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     @property
     def awaits(self) -> tuple[str, ...]:
         """All stages that must end before this one opens, without those in its gate."""
-        named = list(self.after)
+        named = [*self.after, *self.input_stages]
         if self.for_each is not None:
             named.append(self.for_each.stage)
         if self.collect is not None:
@@ -255,13 +303,21 @@ class Pipeline(
         name: a name for people; several runs may have the same.
         stages: its stages, in any order.
         keep: how long its data and results are stored after its end.
+        fail_fast: whether the first failure stops all jobs. With False, a failure holds back only
+            the stages that depend on it, and all other jobs run to their end.
+        timeout: the run fails if it has not ended so long after its start or retry; 0 for never.
     """
 
     name: str
     stages: tuple[Stage, ...]
     keep_ms: int = KEEP_MS_DEFAULT
+    fail_fast: bool = True
+    timeout: Timeout = 0
     if TYPE_CHECKING:
         keep: Duration = ALIAS
+
+    def __post_init__(self) -> None:
+        _as_seconds(self, "timeout")
 
     def stage(self, name: str) -> Stage:
         """Return the stage with this name, which must exist."""
@@ -274,6 +330,14 @@ class Pipeline(
         return list(dict.fromkeys(found))
 
     @property
+    def needs_repairs(self) -> bool:
+        """Whether it has a field that workers without `Feature.REPAIRS` cannot read."""
+        return bool(self.timeout or not self.fail_fast) or any(
+            at.inputs or at.skip_if != "any" or at.gate_timeout or at.removes is not None
+            for at in self.stages
+        )
+
+    @property
     def has_run_times(self) -> bool:
         """Whether a gate counts from the due time of the run."""
         return any(isinstance(leaf, RunTime) for at in self.stages for leaf in leaves(at.gate))
@@ -283,3 +347,15 @@ class Pipeline(
         """The signals that its gates wait for, without duplicates."""
         found = (name for stage in self.stages for name in signal_names_of(stage.gate))
         return list(dict.fromkeys(found))
+
+
+def timeout_ms(timeout: Timeout) -> int:
+    """Return the timeout of a stage or pipeline in milliseconds."""
+    return milliseconds("timeout", timeout)
+
+
+def _as_seconds(owner: msgspec.Struct, name: str) -> None:
+    given = getattr(owner, name)
+    if isinstance(given, str) and (parsed_ms := parse_ms(given)) is not None:
+        given = parsed_ms / 1000
+    msgspec.structs.force_setattr(owner, name, seconds(name, given) or 0)

@@ -21,6 +21,7 @@ from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import refuse_seconds, with_fixed_times
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.errors import QuotaExceeded
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.quota_usage import refuse_if_full
@@ -30,7 +31,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import Calls, Run, StageRun, encode, encode_run
-from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage, timeout_ms
 
 SPEC_BYTES_MAX = 256 * 1024  # a larger pipeline has its listed jobs in pages
 PAGE_BYTES = 64 * 1024
@@ -74,14 +75,18 @@ async def start(
 
 
 async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -> None:
-    """Refuse a valid pipeline whose gates would not work in this space.
+    """Refuse a valid pipeline that would not work in this space.
 
     Raises:
+        Refused: a worker of an older version is running, which could not read the pipeline.
         UnknownPipeline: a gate waits for the id of a pipeline that does not exist.
         Misuse: a gate has a time in seconds.
     """
     for stage in pipeline.stages:
         refuse_seconds(f"stage {stage.name!r}", stage.gate)
+    if pipeline.needs_repairs:
+        what = "a pipeline with fail_fast=False, a timeout, inputs, skip_if or removes"
+        await Features(client, places).require(Feature.REPAIRS, what)
     if leaves := pipeline.store_leaves:
         await check_pipelines_exist(client, places, leaves)
 
@@ -116,8 +121,15 @@ def fix_times(pipeline: Pipeline, due_unix_ms: int, zone: str) -> Pipeline:
 
 def first_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> Run:
     """Return the run of a pipeline that starts now; `hooked` if hooks have seen its listed jobs."""
-    stages = {stage.name: _waiting(stage, now_unix_ms, hooked) for stage in pipeline.stages}
-    return Run(pipeline.name, stages, now_unix_ms, keep_ms=pipeline.keep_ms)
+    stages = {each.name: _waiting(pipeline, each, now_unix_ms, hooked) for each in pipeline.stages}
+    return Run(
+        pipeline.name,
+        stages,
+        now_unix_ms,
+        keep_ms=pipeline.keep_ms,
+        fail_fast=pipeline.fail_fast,
+        overdue_unix_ms=now_unix_ms + timeout_ms(pipeline.timeout) if pipeline.timeout else 0,
+    )
 
 
 def start_steps(places: PipelineKeys, spec: bytes, run: Run) -> list[TxnOp]:
@@ -128,17 +140,17 @@ def start_steps(places: PipelineKeys, spec: bytes, run: Run) -> list[TxnOp]:
     ]
 
 
-def _waiting(stage: Stage, now_unix_ms: int, hooked: bool) -> StageRun:
+def _waiting(pipeline: Pipeline, stage: Stage, now_unix_ms: int, hooked: bool) -> StageRun:
     listed = 1 if stage.collect is not None else len(stage.jobs)
     # Arguments from results are unchecked. Jobs added by other jobs come from checked calls.
-    is_known = stage.collect is None and stage.for_each is None
+    is_known = stage.collect is None and stage.for_each is None and not stage.inputs
     checked = is_known and all(isinstance(call, CheckedCall) for call in stage.jobs)
     return StageRun(
         since_unix_ms=now_unix_ms,
         listed=listed,
         checked=checked,
         when=stage.when,
-        last_round=stage.last_round,
+        last_round=stage.last_round if pipeline.fail_fast else None,
         hooked=not stage.calls or (hooked and not stage.added_args),
     )
 

@@ -6,7 +6,7 @@ stewards act at once, or a step is sent twice, only one of them takes effect.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import msgspec
 import structlog
@@ -60,6 +60,9 @@ JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhi
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
 JOBS_AT_ONCE = 256
 
+RetryChildren = Callable[[Tenure, JobId], Awaitable[None]]
+"""Retries the dead children of a durable function; journals are known only to a higher layer."""
+
 log = structlog.get_logger("pipelines")
 
 
@@ -80,7 +83,10 @@ class _At:
 class Stepper:
     """Carries out steps of pipelines during one term."""
 
-    def __init__(self, term: Tenure, site: Site, view: PipelineCache) -> None:
+    def __init__(
+        self, term: Tenure, site: Site, view: PipelineCache, children: RetryChildren | None = None
+    ) -> None:
+        self._children = children
         self._term = term
         self._site = site
         self._view = view
@@ -176,7 +182,7 @@ class Stepper:
 
     async def _revive(self, at: _At, stage: str, jobs: list[str]) -> None:
         try:
-            await StageJobs(self._term, self._site, at.id, stage).put_back(jobs)
+            await StageJobs(self._term, self._site, at.id, stage, self._children).put_back(jobs)
         except JobsGone as error:
             await self._fail(at, at.run, stage, str(error))
 
@@ -306,6 +312,7 @@ class StageJobs:
     site: Site
     pipeline: str
     stage: str
+    children: RetryChildren | None = None
 
     async def end(self, jobs: Sequence[str], cause: str) -> list[str]:
         """Cancel open jobs: at once if they wait, by a request to their workers if they run.
@@ -388,4 +395,6 @@ class StageJobs:
         job = None if kv is None else decode_job(kv.value)
         if kv is None or job is None:
             return None
+        if job.is_durable and self.children is not None:
+            await self.children(self.term, job_id)
         return replay(places, job_id, kv, job, queue_limited=limit is not None)

@@ -14,10 +14,10 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.durable import STOPPED as STOPPED
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import Run, StageRun, decode_run
 
-STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
 _SOFT = "soft"  # in the notice of a soft cancel, in the place of the job
 
 
@@ -64,7 +64,8 @@ def failure_cause(stage: str, why: str) -> str:
 
 def failed_stages(pipeline: str, run: Run) -> list[Stop]:
     """Return the stops for the failures that a run records."""
-    return [Stop(pipeline, failure_cause(name, why), name) for name, why in run.causes.items()]
+    causes = run.causes if run.fail_fast else {}
+    return [Stop(pipeline, failure_cause(name, why), name) for name, why in causes.items()]
 
 
 def read_notice(places: PipelineKeys, kv: KeyValue) -> Stop:

@@ -7,12 +7,15 @@ has a key.
 """
 
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from datetime import date, timedelta
+
+from attrs import evolve, frozen
 
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
+from coord.errors import Refused
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, SortOrder, TxnOp
 from coord.recipes.errors import Contended
@@ -23,7 +26,6 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import stored_params
 from coord.workers.errors import (
     NotEnded,
-    NothingToRetry,
     PipelineEnded,
     PipelineRuns,
     UnknownPipeline,
@@ -31,6 +33,7 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.features import Feature
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.quota_usage import if_permitted
@@ -39,19 +42,29 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waits import time_limit
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
+from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
+from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs
 from coord.workers.pipelines.explanation import PipelineExplanation
+from coord.workers.pipelines.journals import has_journals
 from coord.workers.pipelines.keys import PipelineKeys
-from coord.workers.pipelines.plan import later_than as later_than
-from coord.workers.pipelines.plan import taken_up as taken_up
 from coord.workers.pipelines.results import Failure
+from coord.workers.pipelines.retry_plan import (
+    Leftovers,
+    RetryRequest,
+    StageRetry,
+    plan_retry,
+    retried,
+)
+from coord.workers.pipelines.retry_plan import later_than as later_than
+from coord.workers.pipelines.retry_plan import taken_up as taken_up
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
-    RunState,
     StageState,
     decode_pipeline,
     decode_run,
+    encode,
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
@@ -61,6 +74,17 @@ from coord.workers.pipelines.unique_keys import stages_holding_keys
 LIST_PIPELINES = 100
 
 log = logging.getLogger("coord.workers")
+
+
+@frozen
+class _Retry:
+    """An ended run with its key, the run after a retry, and the definition if that is new."""
+
+    ended: KeyValue
+    run: Run
+    after: Run
+    plan: tuple[StageRetry, ...]
+    spec: Pipeline | None = None
 
 
 class PipelineStore:
@@ -274,11 +298,31 @@ class PipelineStore:
         key = self.places.signal(pipeline, check_name("signal", name))
         await self._write_if_running(pipeline, ops.put(key, encode_given(given)))
 
+    async def plan_retry(
+        self,
+        pipeline: str,
+        stage: str = "",
+        *,
+        again: bool = False,
+        removed: Collection[str] | None = None,
+        definition: Pipeline | None = None,
+    ) -> tuple[StageRetry, ...]:
+        """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
+        request = RetryRequest(stage, again, _names(removed))
+        return (await self._prepare_retry(pipeline, request, definition)).plan
+
     @recorded("pipeline", is_rare=True)
     async def retry(
-        self, pipeline: str, stage: str = "", *, again: bool = False, overlap: bool = False
+        self,
+        pipeline: str,
+        stage: str = "",
+        *,
+        again: bool = False,
+        overlap: bool = False,
+        removed: Collection[str] | None = None,
+        definition: Pipeline | None = None,
     ) -> None:
-        """Continue a pipeline that has ended; without `again`, successful jobs are not repeated.
+        """Continue a pipeline that has ended, and redo all that follows from what this changes.
 
         Args:
             pipeline: the id of the pipeline.
@@ -287,35 +331,72 @@ class PipelineStore:
             again: delete the results of `stage` and of all stages that follow from it, and run them
                 anew with all their jobs. A warning is logged if unique keys would drop spawns.
             overlap: continue even beside another run of its schedule.
+            removed: the stages whose output was deleted by those with when="always" that have no
+                `removes`; they run anew if they are needed.
+            definition: replaces the stored one. Stages whose jobs differ run anew.
 
         Raises:
             PipelineRuns: it has not ended.
             NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
-            Refused: a stage would not be retried, or would lose jobs; the message names it.
+            Refused: the result could be wrong; the message names the stage and the way out.
             UnknownPipeline: there is no such pipeline, or it was deleted.
-            Misuse: there is no such stage.
+            Misuse: there is no such stage, or the definition is invalid.
         """
-        spec = await self.spec(pipeline)
+        request = RetryRequest(stage, again, _names(removed))
         for _ in range(TRIES_MAX):
-            live, ended = await self._read_run(pipeline)
-            if live is not None:
-                raise PipelineRuns
-            run = None if ended is None else decode_run(ended.value)
-            if ended is None or run is None:
-                raise UnknownPipeline(f"no pipeline {pipeline!r}")
-            after = taken_up(spec, run, stage, self.site.timer.now_unix_ms(), again=again)
-            if run.state is RunState.DONE and not again:
-                found = await self.explain(pipeline, brief=True)
-                if not found.stage(stage).failures:
-                    raise NothingToRetry(
-                        f"nothing to retry: no job of stage {stage} has failed; --again "
-                        "(again=True) runs it anew, with all stages that follow from it"
-                    )
-            await if_permitted(self._warn_of_unique_keys(pipeline, ended, after))
-            if await self._reopen(pipeline, ended, run, after, overlap=overlap):
+            retry = await self._prepare_retry(pipeline, request, definition)
+            await if_permitted(self._warn_of_unique_keys(pipeline, retry.ended, retry.after))
+            if await self._reopen(pipeline, retry, overlap=overlap):
+                for each in retry.plan:
+                    if each.action == "keep" and each.why:
+                        log.warning("stage %s: %s", each.stage, each.why)
                 return
         raise Contended
+
+    async def _prepare_retry(
+        self, pipeline: str, request: RetryRequest, definition: Pipeline | None
+    ) -> _Retry:
+        live, ended = await self._read_run(pipeline)
+        if live is not None:
+            raise PipelineRuns
+        run = None if ended is None else decode_run(ended.value)
+        if ended is None or run is None:
+            raise UnknownPipeline(f"no pipeline {pipeline!r}")
+        spec = await self.spec(pipeline)
+        if definition is not None:
+            stored, spec = spec, await self._as_started(definition, run)
+            request = evolve(request, corrected=corrected_stages(stored, spec, run, self._codecs))
+        counts = {
+            name: await explanation.count_stage(self.site, pipeline, name, brief=True)
+            for name in run.stages
+        }
+        left = Leftovers(
+            {name: each.done for name, each in counts.items()},
+            {name: each.failures for name, each in counts.items()},
+        )
+        plan = plan_retry(spec, run, request, left)
+        redone = (each.stage for each in plan if each.action == "redo")
+        durable = [name for name in redone if await has_journals(self.site, pipeline, name)]
+        plan = plan_retry(spec, run, request, evolve(left, durable=durable))
+        after = retried(spec, run, plan, self.site.timer.now_unix_ms())
+        if definition is None:
+            return _Retry(ended, run, after, plan)
+        after = with_new_jobs(after, spec, hooked=self._before_start is not None)
+        return _Retry(ended, run, after, plan, spec)
+
+    async def _as_started(self, definition: Pipeline, run: Run) -> Pipeline:
+        """Return a definition as it would have been stored for a run."""
+        if self._before_start is not None:
+            definition = self._before_start(definition)
+        check(definition)
+        await start.check_gates(self.site.client, self.site.places, definition)
+        await self.site.features.require(Feature.REPAIRS, "a retry with another definition")
+        if run.info is not None:
+            return start.fix_times(definition, run.info.due_unix_ms, run.info.zone)
+        if definition.has_run_times:
+            raise Refused("the definition waits for a RunTime, and this run has no due time")
+        return definition
 
     async def _warn_of_unique_keys(self, pipeline: str, ended: KeyValue, after: Run) -> None:
         """The keys are not freed, because a window promises at most one job within it."""
@@ -330,10 +411,9 @@ class PipelineStore:
                 stage,
             )
 
-    async def _reopen(
-        self, pipeline: str, ended: KeyValue, run: Run, after: Run, *, overlap: bool
-    ) -> bool:
+    async def _reopen(self, pipeline: str, retry: _Retry, *, overlap: bool) -> bool:
         """Make an ended pipeline live again; return False if it has changed since it was read."""
+        ended, run, after = retry.ended, retry.run, retry.after
         places, standing = self.places, self.places.space.standing(run.schedule)
         guards = [ops.modified(ended.key, "==", ended.mod_revision)]
         steps: list[TxnOp] = [
@@ -344,6 +424,8 @@ class PipelineStore:
             ops.put(places.run(pipeline), encode_run(after)),
             *record_outcome(places.space, run.info, pipeline, None),
         ]
+        if retry.spec is not None:
+            steps.append(ops.put(places.spec(pipeline), encode(retry.spec)))
         if run.schedule and not run.may_overlap:
             steps.append(ops.put(standing + pipeline.encode()))
             guards += [] if overlap else [ops.missing(standing, prefix=True)]
@@ -423,6 +505,10 @@ class PipelineStore:
                     run = decode_run(event.kv.value) if event.kind is EventKind.PUT else None
                     if run is not None:
                         return run
+
+
+def _names(given: Collection[str] | None) -> Collection[str] | None:
+    return (given,) if isinstance(given, str) else given
 
 
 def _checked(pipeline: str) -> str:

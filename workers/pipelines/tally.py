@@ -6,7 +6,9 @@ from attrs import define, field
 
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.jobs.job import decode_ending
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import short_headline
 
 
 @define
@@ -19,6 +21,10 @@ class Tally:
     """The ended jobs that did not succeed."""
     failed_at: dict[str, int] = field(factory=dict)
     """The revisions of their endings."""
+    errors: dict[str, str] = field(factory=dict)
+    """The errors of the dead ones among them, each in one line."""
+    skipped: dict[str, str] = field(factory=dict)
+    """The successful jobs that have raised `Skip`, with their reasons."""
 
     @property
     def done(self) -> int:
@@ -34,7 +40,8 @@ class Tally:
         """Count a job no longer as ended."""
         self.ended.pop(job, None)
         self.failed.discard(job)
-        self.failed_at.pop(job, None)
+        for details in (self.failed_at, self.errors, self.skipped):
+            details.pop(job, None)
 
 
 EMPTY = Tally()
@@ -68,10 +75,12 @@ class Tallies:
         elif kind == "ended" and job not in tally.open:  # a large ending is written ahead
             ending = decode_ending(kv.value)
             state = State.DEAD if ending is None else ending.state
+            tally.forget_ending(job)
             tally.ended[job] = state
-            if state is State.DONE:
-                tally.failed.discard(job)
-            else:
+            if ending is not None and (ending.skipped or state is State.DEAD):
+                texts = tally.skipped if ending.skipped else tally.errors
+                texts[job] = short_headline(ending.skipped or ending.cause, ERROR_CHARS_MAX)
+            if state is not State.DONE:
                 tally.failed.add(job)
                 tally.failed_at[job] = kv.mod_revision
 

@@ -1,12 +1,13 @@
 """Applies requests to cancel to the jobs that a worker holds.
 
-A durable function that has begun is asked to undo its work. Any other job is aborted.
+A durable function that has begun is asked to undo its work, unless its pipeline only stops it. Any
+other job is aborted.
 """
 
 from collections.abc import Callable, Collection, Iterable
 
 from coord.workers.flows.recorder import Recorder
-from coord.workers.jobs.durable import AT_ONCE, UNDO, decode_act, mark_of
+from coord.workers.jobs.durable import AT_ONCE, STOPPED, UNDO, decode_act, mark_of
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.fetcher import Fetched
 from coord.workers.worker.held_job import (
@@ -73,7 +74,7 @@ class Canceller:
     def _may_undo(self, held: HeldJob, reason: str) -> bool:
         """Tell whether a request to end a job means that it must undo its work first."""
         has_begun = held.job.is_durable or (held.run > 0 and self._version(held) > 0)
-        return has_begun and not reason.startswith(AT_ONCE)
+        return has_begun and not reason.startswith((AT_ONCE, STOPPED))
 
     def _undo(self, held: HeldJob, reason: str) -> None:
         self._recorder.cancel(held, mark_of(held.job, self._version(held) or 1), reason)

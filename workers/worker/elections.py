@@ -7,6 +7,7 @@ from functools import partial
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.events.chore import EventChore
+from coord.workers.flows.dead_children import retry_children
 from coord.workers.flows.retention import RetentionChore
 from coord.workers.flows.waker import WakeChore
 from coord.workers.gates.chore import GateChore
@@ -75,7 +76,7 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         EventChore(timer),
         AdmissionChore(timer),
         GateChore(timer),
-        PipelineChore(timer),
+        PipelineChore(timer, retry_children),
         ScheduleChore(timer),
         DeadlineChore(timer),
         QuotaChore(timer),

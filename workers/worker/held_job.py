@@ -222,6 +222,8 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     # A job that succeeds in spite of a request to cancel it has succeeded.
     if isinstance(outcome, Finished):
         ending = _done(held, outcome, worker, now_unix_ms)
+        if outcome.skipped:
+            ending = msgspec.structs.replace(ending, skipped=outcome.skipped)
         if not outcome.pages:
             return End(ending, spawned=outcome.spawned)
         counts, pages = zip(*outcome.pages, strict=True)

@@ -1,6 +1,7 @@
 """`coord pipeline`: start, inspect, signal, cancel and retry pipelines."""
 
 from collections.abc import Sequence
+from typing import Any
 
 import click
 
@@ -205,23 +206,58 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
     "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
 )
 @click.option("--overlap", is_flag=True, help="Also beside another run of its schedule.")
+@click.option(
+    "--removed",
+    multiple=True,
+    metavar="STAGE",
+    help="A stage whose output a clean-up has deleted, to be made again. Repeatable.",
+)
+@click.option("--nothing-removed", is_flag=True, help="The clean-up has deleted nothing needed.")
+@click.option(
+    "--definition",
+    metavar="SOURCE",
+    help="Use this corrected file or module:attribute from now on.",
+)
+@click.option("--dry-run", is_flag=True, help="Print what would run and why, and change nothing.")
+@write_out()
 @with_job_store
-async def retry(store: JobStore, id_: str, stage: str, again: bool, overlap: bool) -> None:
-    """Continue a failed or cancelled pipeline; successful jobs are not repeated.
+async def retry(
+    store: JobStore, form: Format, id_: str, stage: str, again: bool, **options: Any
+) -> None:
+    """Continue a failed or cancelled pipeline, and redo what follows from that.
 
-    Dead, cancelled and expired jobs run again. With --again, the results of the stage and of all
-    that follow from it are deleted, and their successful jobs are repeated too.
+    Dead, cancelled and expired jobs run again, and so do the stages that have used the results of
+    their stage. With --again, the successful jobs of --stage are repeated too.
 
     \b
     Example:
         coord pipeline retry ID
-        coord pipeline retry ID --stage parse
+        coord pipeline retry ID --stage parse --dry-run
         coord pipeline retry ID --stage load --again
     """
     if again and not stage:
         raise click.UsageError("--again needs --stage")
-    await _pipelines(store).retry(id_, stage, again=again, overlap=overlap)
-    click.echo(f"{id_} continues")
+    if options["removed"] and options["nothing_removed"]:
+        raise click.UsageError("give only one of --removed and --nothing-removed")
+    asked: dict[str, Any] = {
+        "again": again,
+        "removed": options["removed"] or (() if options["nothing_removed"] else None),
+    }
+    if options["definition"]:
+        async with using_catalog(store.client, store.places, checks=True) as catalog:
+            asked["definition"] = find_pipeline(options["definition"], catalog)
+    pipelines = _pipelines(store)
+    plan = await pipelines.plan_retry(id_, stage, **asked)
+    if not options["dry_run"]:
+        await pipelines.retry(id_, stage, overlap=options["overlap"], **asked)
+    if form is Format.JSON:
+        print_json({"id": id_, "stages": as_json(plan)})
+    elif options["dry_run"]:
+        click.echo("\n".join(map(str, plan)))
+    else:
+        click.echo(
+            "\n".join([f"{id_} continues", *(str(it) for it in plan if it.action == "redo")])
+        )
 
 
 @pipeline.command(name="remove")

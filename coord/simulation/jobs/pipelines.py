@@ -142,10 +142,10 @@ async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
         await store.cancel(pipeline_id, "on purpose", hard=actor.luck.random() < 0.3)
         actor.count("pipelines: cancelled")
     elif way < 0.5 and (await store.status(pipeline_id)).state is RunState.DONE:
-        await store.retry(pipeline_id, "last", again=True)
+        await store.retry(pipeline_id, "last", again=True, removed=())
         actor.count("pipelines: run anew")
     elif way < 0.7:
-        await store.retry(pipeline_id)
+        await store.retry(pipeline_id, removed=())
         actor.count("pipelines: taken up again")
     else:
         await store.signal(pipeline_id, SIGNAL)

@@ -67,7 +67,7 @@ def test_a_retry_decides_anew_what_followed_the_failure(shop: Shop) -> None:
     shop.broken = {"send"}
     shop.states(made := _nightly(shop))
     shop.broken, shop.ran = set(), []
-    shop.app.pipelines.retry(made)
+    shop.app.pipelines.retry(made, removed=[])
     assert shop.states(made) == "done done done skipped done"
     assert shop.ran == ["send", "tidy"]
 
@@ -151,7 +151,7 @@ def test_many_failures_of_other_stages_do_not_keep_an_alert_from_running(
     shop.states(shop.start(shop.stage("scan"), shop.stage("send", "scan"), _alert(shop, "send")))
     ((_, (rest,)),) = shop.reports
     assert (rest.stage, rest.job) == ("scan", "")
-    assert rest.cause.endswith(" is dead")
+    assert rest.cause.endswith(" is dead: scan is broken")
 
 
 def test_stages_that_could_never_run_are_refused(shop: Shop) -> None:

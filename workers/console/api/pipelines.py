@@ -36,6 +36,7 @@ class RetryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     stage: str = ""
     again: bool = False
     overlap: bool = False
+    removed: tuple[str, ...] | None = None
 
 
 async def list_pipelines(request: Request) -> dict[str, Any]:
@@ -94,7 +95,9 @@ async def retry(request: Request) -> dict[str, Any]:
     """Run a pipeline again; successful stages before the first one are not repeated."""
     console, pipeline_id = console_of(request), request.path_params["id"]
     body = await read_body(request, RetryBody)
-    await console.pipelines.retry(pipeline_id, body.stage, again=body.again, overlap=body.overlap)
+    await console.pipelines.retry(
+        pipeline_id, body.stage, again=body.again, overlap=body.overlap, removed=body.removed
+    )
     return {"id": pipeline_id}
 
 

@@ -88,6 +88,7 @@ class RetryPipeline(Body, frozen=True):
     stage: str = ""
     again: bool = False
     overlap: bool = False
+    removed: tuple[str, ...] | None = None
 
 
 async def start_pipeline(
@@ -160,7 +161,9 @@ async def retry_pipeline(
     """Continue a pipeline that has ended."""
 
     async def retry(store: PipelineStore) -> None:
-        await store.retry(id, body.stage, again=body.again, overlap=body.overlap)
+        await store.retry(
+            id, body.stage, again=body.again, overlap=body.overlap, removed=body.removed
+        )
 
     await _change(request, body, idempotency_key, console_of(request).pipelines.places.live, retry)
     return Done()

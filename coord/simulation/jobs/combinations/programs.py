@@ -276,7 +276,7 @@ class User:
             self._record.hard_cancels += [made] if is_hard else []
             await pipelines.cancel(made, "on purpose", hard=is_hard)
         elif way < 0.6:
-            await pipelines.retry(made)
+            await pipelines.retry(made, removed=())
         elif SIGNAL in (await pipelines.spec(made)).signal_names:
             await pipelines.signal(made, SIGNAL)
 

@@ -49,4 +49,4 @@ class RunRequests:
             else:
                 for run in await self.schedules.runs(SCHEDULE):
                     if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
-                        await self.pipelines.retry(run.id)
+                        await self.pipelines.retry(run.id, removed=())

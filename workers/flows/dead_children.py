@@ -1,0 +1,64 @@
+"""Retries the dead children of a durable function, before a pipeline retries the function itself.
+
+Otherwise it would find the same endings, and fail again. A failure that the function has already
+acted on is left alone, because its later records rest on it.
+"""
+
+from coord.client import ops
+from coord.recipes.mirror import read_all
+from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
+from coord.workers.jobs.durable import RECORDS, FlowKeys
+from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import Move, replay
+from coord.workers.steward.bulk_reads import read_keys
+from coord.workers.steward.chore import Tenure, make_moves
+
+PAGE_CHILDREN = 256
+_DEAD = encode_ending(JobOutcome(State.DEAD, "")).partition(b",")[0]
+
+
+async def retry_children(term: Tenure, parent: JobId) -> None:
+    """Return the dead children of a dead or stopped function to their queues, and theirs first.
+
+    Raises:
+        NotLeader: the term is over; a repeated call does the rest.
+    """
+    client, places, keys = term.client, term.places, FlowKeys(term.places, parent)
+    if not (children := await _dead_children(term, keys)):
+        return
+    prefix = keys.prefix + RECORDS.encode()
+    stored, revision = await read_all(client, prefix, prefix=True)
+    records = {key: each for key, kv in stored.items() if (each := decode_record(kv.value))}
+    if prefix + UNDOING.encode() in records:
+        return  # it starts anew, with other children
+    # A wait ends after its endings are recorded, so no wait that stays has seen a later one.
+    seen = max((each.order for each in records.values() if _is_kept_wait(each)), default=-1)
+    endings = {key.rpartition(ENDINGS.encode())[2]: key for key in records}
+    for child in children:
+        key, at = endings.get(child.encode()), places.queue(child.queue)
+        if key is not None and not records[key].is_fatal and records[key].order <= seen:
+            continue
+        kv, limit = await read_keys(client, [at.dead + child.item.encode(), at.limit])
+        if kv is None or (job := decode_job(kv.value)) is None:
+            continue  # it was deleted; the parent fails again, and names it
+        if job.is_durable:
+            await retry_children(term, child)
+        move = replay(places, child, kv, job, queue_limited=limit is not None)
+        forgetting = () if key is None else (ops.delete(key),)
+        guards = (*move.compare, keys.unchanged_since(revision))
+        await make_moves(term, [Move(guards, (*move.ops, *forgetting))])
+
+
+def _is_kept_wait(record: Record) -> bool:
+    return record.kind in (Kind.RESULT, Kind.FIRST) and record.is_final and not record.is_fatal
+
+
+async def _dead_children(term: Tenure, keys: FlowKeys) -> list[JobId]:
+    start, end, found = keys.children, ops.prefix_end(keys.children), list[JobId]()
+    while True:
+        page = await term.client.get(start, range_end=end, limit=PAGE_CHILDREN, value_prefix=_DEAD)
+        found += (JobId.parse(kv.key.rpartition(b"/")[2].decode()) for kv in page.kvs)
+        if not page.more:
+            return found
+        start = ops.key_after(page.kvs[-1].key)

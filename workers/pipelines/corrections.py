@@ -1,0 +1,66 @@
+"""Compares the definition of an ended pipeline with the corrected one that a retry is to use."""
+
+from msgspec.structs import replace
+
+from coord.errors import Refused
+from coord.workers.codecs.chain import Codecs
+from coord.workers.pipelines.run import Run, StageState, encode
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.start import SPEC_BYTES_MAX, first_run
+
+
+def corrected_stages(old: Pipeline, new: Pipeline, run: Run, codecs: Codecs | None) -> list[str]:
+    """Return the stages whose results or stored jobs do not fit the new definition.
+
+    Raises:
+        Refused: the run cannot continue with it; the message says why.
+    """
+    names = {each.name for each in new.stages}
+    if new.name != old.name:
+        raise _refused(f"it is named {new.name}, and the run {old.name}")
+    is_paged = any(run.stages[each.name].listed and not each.calls for each in old.stages)
+    if is_paged or len(encode(new)) > SPEC_BYTES_MAX:
+        raise _refused(f"it or the stored one takes more than {SPEC_BYTES_MAX} bytes")
+    found = []
+    for stage in old.stages:
+        at = run.stages[stage.name]
+        if at.opened_unix_ms and stage.name not in names:
+            raise _refused(f"it lacks the stage {stage.name}, which has run")
+        if at.opened_unix_ms and stage.feeds != new.stage(stage.name).feeds:
+            raise _refused(f"stage {stage.name} has run, and now feeds other stages")
+        if stage.name not in names:
+            continue
+        before, after = (_work(each, codecs) for each in (stage, new.stage(stage.name)))
+        # A failed job is retried as it is stored, so only a new one gets other options.
+        options = [list(map(_options, each.calls)) for each in (stage, new.stage(stage.name))]
+        if before != after or (at.state is not StageState.DONE and options[0] != options[1]):
+            found.append(stage.name)
+    return found
+
+
+def with_new_jobs(run: Run, spec: Pipeline, *, hooked: bool) -> Run:
+    """Return a retried run whose stages that have yet to open describe the jobs of `spec`."""
+    for name, new in first_run(spec, 0, hooked=hooked).stages.items():
+        if not (at := run.stages[name]).opened_unix_ms:
+            at = replace(at, listed=new.listed, checked=new.checked, hooked=new.hooked)
+            run = run.with_stage(name, at)
+    return run
+
+
+def _work(stage: Stage, codecs: Codecs | None) -> object:
+    """Return all that decides the results of a stage."""
+    calls = [
+        (call.name, call.args if codecs is None else codecs.decode_args(call.name, call.args))
+        for call in stage.calls
+    ]
+    source = stage.for_each or stage.collect
+    bare = source and replace(source, call=JobTemplate(""))
+    return calls, bare, stage.inputs, stage.id_arg, set(stage.awaits), stage.when, stage.skip_if
+
+
+def _options(call: JobTemplate) -> JobTemplate:
+    return replace(call, args={}, tags=())  # the tags have the trace of the program
+
+
+def _refused(why: str) -> Refused:
+    return Refused(f"the retry cannot use this definition: {why}; start the pipeline anew")

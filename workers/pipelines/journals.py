@@ -1,0 +1,54 @@
+"""The journals that the durable functions of a stage leave: finding them, and deleting them."""
+
+from collections.abc import Sequence
+
+from coord.client import ops
+from coord.protocol.requests import Compare
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.durable import DEAD, FlowKeys
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.results import endings
+from coord.workers.steward.bulk_reads import read_keys
+
+JOURNALS_AT_ONCE = 100  # each needs eight operations
+
+
+async def has_journals(site: Site, pipeline: str, stage: str) -> bool:
+    """Tell whether a durable function of a stage has recorded anything."""
+    failed = []
+    async for job, ending in endings(site.client, site.places, pipeline, stage):
+        if ending.journal:
+            return True
+        if ending.state is not State.DONE:
+            failed.append(JobId.parse(job))
+    return bool(await _awaiting_retry(site.client, site.places, failed))
+
+
+async def forget_stopped(
+    client: KeyStore, places: KeyLayout, keys: Sequence[bytes], guards: Sequence[Compare]
+) -> bool:
+    """Delete the journals of the stopped jobs among some keys of groups, before these keys go.
+
+    Returns:
+        False if one of `guards` failed.
+    """
+    parts = (key.rsplit(b"/", 2) for key in keys if key.startswith(places.groups))
+    jobs = [JobId.parse(job.decode()) for _, kind, job in parts if kind == b"kept"]
+    found = await _awaiting_retry(client, places, jobs)
+    for first in range(0, len(found), JOURNALS_AT_ONCE):
+        some = found[first : first + JOURNALS_AT_ONCE]
+        steps = [op for each in some for op in (*each.forgetting(), ops.delete(each.history))]
+        if not (await client.txn(guards, steps)).succeeded:
+            return False
+    return True
+
+
+async def _awaiting_retry(
+    client: KeyStore, places: KeyLayout, jobs: Sequence[JobId]
+) -> list[FlowKeys]:
+    flows = [FlowKeys(places, job) for job in jobs]
+    marks = await read_keys(client, [each.prefix + DEAD.encode() for each in flows])
+    return [each for each, mark in zip(flows, marks, strict=True) if mark]

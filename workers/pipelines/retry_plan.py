@@ -1,0 +1,238 @@
+"""Decides what a retry of an ended pipeline runs. No I/O and no clock.
+
+The rule: no stage keeps a result that was made from something that the retry changes, and no stage
+runs without something that a clean-up has removed. Where that cannot be told, or would repeat the
+recorded steps of a durable function, the retry is refused.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Literal
+
+import msgspec
+from attrs import field, frozen
+from msgspec.structs import replace
+
+from coord.errors import ErrorCode, Refused, error_from
+from coord.workers.errors import NothingToRetry
+from coord.workers.gates.conditions import Ended, leaves
+from coord.workers.pipelines.run import STAGE_ENDED_WELL, Cursor, Run, StageRun, StageState
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.start import first_run
+
+
+class StageRetry(msgspec.Struct, frozen=True):
+    """What a retry does with one stage, and why.
+
+    `action` is "keep" (its results stay), "continue" (its failed and stopped jobs run again),
+    "start" (it has not run yet) or "redo" (its results are deleted, and all its jobs run anew).
+    """
+
+    stage: str
+    action: Literal["keep", "continue", "start", "redo"]
+    why: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.action:8} {self.stage}" + (f": {self.why}" if self.why else "")
+
+
+@frozen
+class RetryRequest:
+    """What was asked for; see `PipelineStore.retry`.
+
+    Attributes:
+        corrected: the stages whose jobs differ in the definition that the retry uses.
+    """
+
+    stage: str = ""
+    again: bool = False
+    removed: Collection[str] | None = None
+    corrected: Collection[str] = ()
+
+
+@frozen
+class Leftovers:
+    """What the jobs of a run have left.
+
+    Attributes:
+        done, failures: by stage, the numbers of jobs that have succeeded, and that have not.
+        durable: the stages in which durable functions have recorded steps.
+    """
+
+    done: Mapping[str, int] = field(factory=dict)
+    failures: Mapping[str, int] = field(factory=dict)
+    durable: Collection[str] = ()
+
+
+def plan_retry(
+    spec: Pipeline, run: Run, request: RetryRequest, left: Leftovers
+) -> tuple[StageRetry, ...]:
+    """Return what a retry does with each stage of `spec`, which may have more than the run.
+
+    Raises:
+        Misuse: there is no such stage.
+        NothingToRetry: no job would run.
+        Refused: the result could be wrong; the message names the stage and the way out.
+    """
+    stages = {each.name: run.stages.get(each.name, StageRun()) for each in spec.stages}
+    _check_request(spec, run, request)
+    going_on = {name for name, at in stages.items() if at.state not in STAGE_ENDED_WELL}
+    going_on |= {request.stage} if left.failures.get(request.stage) else set()
+    asked = later_than(spec, request.stage) if request.again else set()
+    anew = dict.fromkeys(asked, "it was asked for")
+    anew |= dict.fromkeys(request.corrected, "its definition has changed")
+    if not going_on and not anew:
+        if not request.stage:
+            raise NothingToRetry
+        raise NothingToRetry(
+            f"nothing to retry: no job of stage {request.stage} has failed; --again "
+            "(again=True) runs it anew, with all stages that follow from it"
+        )
+    while found := next(_outdated(spec, stages, request, left, going_on, anew), None):
+        anew[found[0]] = found[1]
+    opened = {name for name, at in stages.items() if at.opened_unix_ms}
+    _check_feeds(spec, opened, anew)
+    for name in sorted(opened.intersection(anew, left.durable) - asked):
+        if spec.stage(name).when == "success":
+            raise Refused(
+                f"stage {name} would have to run anew, because {anew[name]}, and its durable "
+                "functions would repeat their recorded steps; if that is safe, ask for it with "
+                "--again (again=True) from the first stage that changes"
+            )
+
+    def decided(name: str) -> StageRetry:
+        if name in anew and name in opened:
+            return StageRetry(name, "redo", anew[name])
+        if name in anew or name in going_on:
+            return StageRetry(name, "continue" if name in opened else "start")
+        if count := left.failures.get(name):
+            why = f"{count} of its jobs have failed and stay so; --stage {name} retries them"
+            return StageRetry(name, "keep", why)
+        return StageRetry(name, "keep")
+
+    return tuple(map(decided, stages))
+
+
+def retried(spec: Pipeline, run: Run, plan: Collection[StageRetry], now_unix_ms: int) -> Run:
+    """Return the run with which a pipeline continues by a plan."""
+    fresh = first_run(spec, now_unix_ms)
+    stages = {}
+    for each in plan:
+        new = fresh.stages[each.stage]
+        at = run.stages.get(each.stage, new)
+        if each.action == "continue":
+            at = replace(at, state=StageState.OPEN, reviving=True)
+        elif each.action != "keep":
+            state = StageState.CLEARING if each.action == "redo" else StageState.WAITING
+            at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False)
+            at = replace(at, opened_unix_ms=0, opened_by=())
+        if each.action != "keep":
+            at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="")
+        stages[each.stage] = replace(at, when=new.when, last_round=new.last_round)
+    return replace(
+        run,
+        stages=stages,
+        state=fresh.state,
+        cause="",
+        failed=False,
+        ended_unix_ms=0,
+        retries=run.retries + 1,
+        keep_ms=fresh.keep_ms,
+        fail_fast=fresh.fail_fast,
+        overdue_unix_ms=fresh.overdue_unix_ms,
+    )
+
+
+def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:
+    """Return the new run for an ended pipeline, if the named stage has failed jobs."""
+    plan = plan_retry(spec, run, RetryRequest(stage, again), Leftovers(failures={stage: 1}))
+    return retried(spec, run, plan, now_unix_ms)
+
+
+def later_than(spec: Pipeline, stage: str) -> set[str]:
+    """Return a stage and all stages that wait for it, directly or indirectly."""
+    found = {stage}
+    grown = True
+    while grown:
+        grown = False
+        for other in spec.stages:
+            if other.name not in found and found & set(other.needs):
+                found.add(other.name)
+                grown = True
+    return found
+
+
+def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
+    names = [each.name for each in spec.stages]
+    for name in (
+        *([request.stage] if request.stage or request.again else ()),
+        *(request.removed or ()),
+    ):
+        if name not in names:
+            detail = f"stage {name!r}; there are {', '.join(names)}"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+    if request.stage and run.fail_fast:
+        for name in sorted((run.causes.keys() & names) - later_than(spec, request.stage)):
+            detail = f"stage {name} failed, and it does not come after {request.stage}: retry that"
+            raise Refused(detail)
+
+
+def _outdated(
+    spec: Pipeline,
+    stages: Mapping[str, StageRun],
+    request: RetryRequest,
+    left: Leftovers,
+    going_on: Collection[str],
+    anew: Collection[str],
+) -> Iterator[tuple[str, str]]:
+    """Yield further stages that have to run anew, each with the reason.
+
+    Raises:
+        Refused: there is no other, and a clean-up does not say what it has removed.
+    """
+    changing = {*going_on, *anew}
+    for stage in (each for each in spec.stages if each.name not in anew):
+        # A stage that opens by a `Size` runs beside the other one, and has not used its results.
+        sources = [*stage.awaits, *(it.stage for it in leaves(stage.gate) if isinstance(it, Ended))]
+        for name in (name for name in sources if name in changing):
+            yield stage.name, f"it follows from {name}"
+    unknown: dict[str, list[str]] = {}
+    for cleaner in (each for each in spec.stages if stages[each.name].released):
+        removed = cleaner.removes
+        if removed is None:
+            removed = tuple(request.removed or ()) if cleaner.when == "always" else ()
+        for name in _needed_before(spec, cleaner, changing):
+            if name in anew or not left.done.get(name):
+                continue
+            if name in removed:
+                yield name, f"{cleaner.name} has removed what it made"
+            elif cleaner.when == "always" and cleaner.removes is None and request.removed is None:
+                unknown.setdefault(cleaner.name, []).append(name)
+    for name, made in unknown.items():
+        raise Refused(
+            f"stage {name} has run, and may have removed what {', '.join(made)} made. Name the "
+            f"stages to make again with --removed {made[0]} (removed=[{made[0]!r}]), or none with "
+            f"--nothing-removed (removed=[]); `removes` of stage {name} says it for all runs"
+        )
+
+
+def _needed_before(spec: Pipeline, cleaner: Stage, changing: set[str]) -> Iterator[str]:
+    """Yield the stages before a clean-up whose output a stage that runs again may need."""
+    # What follows the clean-up does without that output on a good night too.
+    users = changing - later_than(spec, cleaner.name)
+    users = {name for name in users if spec.stage(name).when == "success"}
+    for stage in spec.stages:
+        later = later_than(spec, stage.name)
+        if stage is not cleaner and cleaner.name in later and later & users:
+            yield stage.name
+
+
+def _check_feeds(spec: Pipeline, opened: Collection[str], anew: Collection[str]) -> None:
+    """Refuse to clear added jobs that would not come back; they do not say who added them."""
+    feeding = [each for each in spec.stages if each.name in opened]
+    cleared = {fed for each in feeding if each.name in anew for fed in each.feeds}
+    for each in feeding:
+        if each.name not in anew and (shared := cleared.intersection(each.feeds)):
+            raise Refused(
+                f"stage {min(shared)} would lose the jobs that {each.name} added to it: run again "
+                "from a stage before all that feed it, or start the pipeline anew"
+            )
