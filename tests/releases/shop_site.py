@@ -1,0 +1,83 @@
+"""Runs the recorded application of a release, its workers and commands, with any version."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from coord.testing.local_cluster import stop
+
+ROOT = Path(__file__).resolve().parents[2]
+PREVIOUS_COMMIT = "0f15a269"
+PREVIOUS = ROOT / "tests/golden/releases/0.4.0"
+PATIENCE_S = 200
+
+
+def extract_previous(folder: Path) -> Path | None:
+    """Put the code of the previous release into a folder; None if the history lacks it."""
+    command = ["git", "archive", PREVIOUS_COMMIT, "coord", "recipes", "transport", "workers"]
+    packed = subprocess.run(command, cwd=ROOT, capture_output=True)
+    if packed.returncode:
+        return None
+    subprocess.run(["tar", "-x", "-C", str(folder)], input=packed.stdout, check=True)
+    return folder
+
+
+class ShopSite:
+    """A folder with `shop.py`. Each method takes the checkout whose code it runs."""
+
+    def __init__(self, folder: Path, endpoints: str, release: Path = PREVIOUS) -> None:
+        self.folder, self.endpoints = folder, endpoints
+        shutil.copy(release / "shop.py", folder)
+
+    def shop(self, code: Path, step: str):
+        """Run a step of the application, and return its result."""
+        return json.loads(self._python(code, "shop.py", step))
+
+    def coord(self, code: Path, *words: str | Path) -> str:
+        """Run a command, and return its output."""
+        return self._python(code, "-m", "coord.cli", *map(str, words))
+
+    @contextmanager
+    def running(self, code: Path, *words: str, user: str = "root") -> Iterator[None]:
+        """Run a command, which must live until the end of the block."""
+        command, env = [sys.executable, "-m", "coord.cli", *words], self._environment(code, user)
+        with (self.folder / f"{words[0]}.log").open("ab") as log:
+            process = subprocess.Popen(command, cwd=self.folder, env=env, stdout=log, stderr=log)
+        try:
+            yield
+            assert process.poll() is None, f"{words[0]} of {code} has ended"
+        except BaseException as error:
+            error.add_note(Path(log.name).read_text()[-3000:])
+            raise
+        finally:
+            stop(process)
+
+    def worker(self, code: Path, name: str):
+        words = ("worker", "start", "-A", "shop", "-Q", "default,batch,mail", "-c", "1", "-n", name)
+        return self.running(code, *words, "--ttl", "60", user="worker")
+
+    def effects(self) -> list[str]:
+        return sorted((self.folder / "effects").read_text().splitlines())
+
+    def _python(self, code: Path, *arguments: str) -> str:
+        done = subprocess.run(
+            [sys.executable, *arguments],
+            cwd=self.folder,
+            env=self._environment(code, "root"),
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def _environment(self, code: Path, user: str) -> dict[str, str]:
+        environment = os.environ | {"PYTHONPATH": str(code), "COORD_ENDPOINTS": self.endpoints}
+        if (password := self.folder / "users" / user).exists():
+            environment |= {"COORD_USER": user, "COORD_PASSWORD": password.read_text()}
+        return environment
