@@ -8,7 +8,7 @@ import coord
 from coord.client.auth import permission
 from coord.simulation.cluster.users import user_ops, users_on
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App, Job, Quota, QuotaExceeded, roles
+from coord.workers import App, Job, Quota, QuotaExceeded, State, roles
 from coord.workers.jobs.quota_guard import accepted_work
 
 pytestmark = pytest.mark.integration
@@ -42,4 +42,9 @@ def test_a_role_for_some_queues_keeps_to_quotas_and_cannot_change_them(tmp_path:
             with pytest.raises(coord.Refused, match="permission denied"):
                 app.quotas.remove("space")
         with App(cluster.endpoints, user="own", password="own") as app:
-            assert app.jobs.enqueue("mail", Job("f")), "a role from before quotas goes on working"
+            for _ in range(2):  # a refusal is not remembered as "no quotas"
+                with pytest.raises(coord.Refused, match="grant ROLE read --prefix coord/quota/"):
+                    app.jobs.enqueue("mail", Job("f"))
+            assert app.jobs.view("mail").counts[State.READY] == 2
+            with accepted_work():
+                app.jobs.enqueue("mail", Job("f"))

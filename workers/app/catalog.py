@@ -10,7 +10,6 @@ from typing import Any, Protocol
 import msgspec
 from attrs import Factory, field, frozen
 
-from coord.errors import CoordError, ErrorCode
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.app.arguments import Signature, to_plain
@@ -25,6 +24,7 @@ from coord.workers.jobs.encoded import ENCRYPTED, SEAL, split_encoded
 from coord.workers.jobs.functions import KnownFunctions, decode_functions, last_functions_key
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers
 
 
@@ -64,12 +64,14 @@ class Catalog:
         published: what workers have published, newest first.
         checks: whether to refuse arguments that no known version of a function takes.
         warnings: collects what could not be taken from a declaration, for people.
+        is_hidden: whether the user may not read what workers have published.
     """
 
     app: Application | None = None
     published: Sequence[KnownFunctions] = ()
     checks: bool = True
     warnings: set[str] = Factory(set)
+    is_hidden: bool = False
     _rounded: dict[float, str] = field(factory=dict, init=False)
 
     def add_source(self, text: str) -> None:
@@ -150,7 +152,8 @@ class Catalog:
             raise BadArguments(f"{name} requires encryption; name its application with -A")
         for arg, value in args.items():
             self._check_digits(name, found, arg, value, value)
-        unknown = "no worker has declared it yet, so it gets default options and is not checked"
+        why = "this user may not read it" if self.is_hidden else "no worker has declared it yet"
+        unknown = f"{why}, so it gets default options and is not checked"
         if warning := unknown if found is None else found.warning(args):
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
         options = (found.options if found else JobOptions()).changed(changes)
@@ -220,13 +223,12 @@ async def read_catalog(
     client: KeyStore, places: KeyLayout, app: Application | None = None, *, checks: bool = True
 ) -> Catalog:
     """Return the functions of living workers, and those that each application has last had."""
-    try:
+    last = None
+    with if_permitted():
         living = await knowing_workers(client, places)
         last, _ = await read_all(client, last_functions_key(places), prefix=True)
-    except CoordError as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return Catalog(app, (), checks)  # it warns of each function that it is asked for
+    if last is None:
+        return Catalog(app, (), checks, is_hidden=True)
     living.sort(key=lambda each: -each.worker.started_unix_ms)
     found = [*{each.worker.functions: each.known for each in living if each.known}.values()]
     for kv in sorted(last.values(), key=lambda kv: -kv.mod_revision):

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator
 
-from coord.errors import CoordError, ErrorCode
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.errors import misuse
@@ -10,6 +9,7 @@ from coord.workers.jobs.encoded import ENCRYPTED, MARK
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 
 
@@ -25,11 +25,19 @@ async def refuse_plaintext(
     found = await find_if_allowed(site, job) if isinstance(job, JobId) else None
     catalog = await read_catalog(site.client, site.places)
     declared = list(_declarations(catalog, found.name if found else job))
+    if isinstance(job, JobId) and not (found or declared):  # it may be any, in another queue
+        published = (each for release in catalog.published for each in release.functions.values())
+        declared = [each for each in published if each.version]
     if any(each.requires_seal for each in declared):  # it would drop even a signal without a value
         raise misuse(f"job {job} requires encryption; name its application with -A")
     args = found.job.args if found and found.job else ()
     names = [each.removeprefix(MARK) for each in args if each.startswith(MARK)]
     names += [name for each in declared for name in each.codecs]
+    if value is not None and catalog.is_hidden and not _encrypts(names):
+        raise misuse(
+            f"this user may not read whether job {job} is encrypted, and this value would not be: "
+            f"give the user the role signaller, or allow that with {override}"
+        )
     if value is not None and _encrypts(names):
         raise misuse(
             f"job {job} is encrypted, and this value would not be: name its application "
@@ -39,12 +47,9 @@ async def refuse_plaintext(
 
 async def find_if_allowed(site: Site, job_id: JobId) -> JobStatus | None:
     """Return a job; None if it is unknown, or if the user may only send it signals."""
-    try:
+    with if_permitted():
         return await find(site, job_id)
-    except CoordError as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return None
+    return None
 
 
 def _declarations(catalog: Catalog, job: JobId | str) -> Iterator[Parameters]:

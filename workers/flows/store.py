@@ -8,7 +8,7 @@ import msgspec
 from attrs import Factory, field, frozen
 
 from coord.client import ops
-from coord.errors import CoordError, ErrorCode, Misuse
+from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
@@ -51,7 +51,7 @@ from coord.workers.jobs.durable import (
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
-from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -313,8 +313,7 @@ class FlowStore:
                 raise NotMendable(f"{short} takes no answer; only steps and waits do")
             if UNDOING in view.records and record.kind is not Kind.UNDO:
                 raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
-            # A worker of 0.3.0 may continue its own records, without codecs.
-            stored = seal(self._codecs, packed) if record.occurrence else packed
+            stored = seal(self._codecs, packed)
             answered = msgspec.structs.replace(
                 record, status=Status.DONE, value=stored, error="", note="", is_fatal=False,
                 by=author(self._jobs.site, by), ended_unix_ms=self._jobs.site.timer.now_unix_ms(),
@@ -383,14 +382,11 @@ class FlowStore:
 async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, str]:
     """Return the line at which each suspended function among some jobs waits for a fix."""
     ids = [each.id for each in jobs if each.ending is None and each.job and each.job.is_durable]
-    try:
+    with if_permitted():  # a user who may read only the queues can still list them
         kvs = await read_keys(site.client, [FlowKeys(site.places, each).suspension for each in ids])
-    except CoordError as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return {}  # a user who may read only the queues can still list them
-    records = (decode_record(kv.value) if kv else None for kv in kvs)
-    return {job: record.line for job, record in zip(ids, records, strict=True) if record}
+        records = (decode_record(kv.value) if kv else None for kv in kvs)
+        return {job: record.line for job, record in zip(ids, records, strict=True) if record}
+    return {}
 
 
 def _next_order(view: FlowView) -> int:

@@ -18,7 +18,7 @@ import msgspec
 import structlog
 
 from coord.client import ops
-from coord.errors import CoordError, ErrorCode
+from coord.errors import CoordError
 from coord.process.user import this_person
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.decoding import UNREADABLE
@@ -27,6 +27,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.role_fallback import if_permitted
 
 KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
@@ -142,10 +143,10 @@ class ActivityLog:
             await self._client.txn(success=[put])
 
         try:
-            await self._leases.retrying(write)
+            with if_permitted():  # a signaller may not write here
+                await self._leases.retrying(write)
         except CoordError as error:
-            if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller may not write here
-                log.warning("done, but not recorded", action=record.action, error=str(error))
+            log.warning("done, but not recorded", action=record.action, error=str(error))
 
 
 def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[[Method], Method]:

@@ -46,7 +46,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
 from coord.workers.jobs.quota_guard import RoomWait
-from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import DueKind, Move, assign, due_delete, queue_limit
@@ -116,20 +116,17 @@ async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
         return await txn(news, move.compare, move.ops, obstacles(site, new))
     else:
         usual = move.nested(*obstacles(site, new))
-        records = slot_reads[1:]
-        try:
-            reply = await txn(news, handing.compare, (*handing.ops, *records), (usual, *slot_reads))
-        except Refused as error:
-            if error.code is not ErrorCode.PERMISSION_DENIED:
-                raise
-            # This user may enqueue jobs, but not write all keys of a worker's lease.
+        steps, handed = (*handing.ops, *slot_reads[1:]), None
+        with if_permitted():
+            handed = await txn(news, handing.compare, steps, (usual, *slot_reads))
+        if handed is None:  # this user may not write all keys of a worker's lease
             slots.forget()
             return await txn(news, move.compare, move.ops, obstacles(site, new))
-        if reply.succeeded:
+        if handed.succeeded:
             slots.used(new.queue, slot)
-            slots.learn_functions(reply.replies[len(handing.ops) :])
-            return reply
-        inner, answers = reply.replies[0], reply.replies[1:]
+            slots.learn_functions(handed.replies[len(handing.ops) :])
+            return handed
+        inner, answers = handed.replies[0], handed.replies[1:]
         assert isinstance(inner, TxnReply)
         reply = inner
     slots.learn(new.queue, answers)

@@ -9,7 +9,6 @@ from itertools import pairwise
 import msgspec
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.mirror import read_all
@@ -19,6 +18,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
@@ -132,11 +132,8 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
     for queue in queues:
         groups = await error_groups(site, queue)
         if not await _fit(site, queue, groups):
-            try:
+            with if_permitted():
                 await _repair(site, queue)
-            except Refused as error:
-                if error.code is not ErrorCode.PERMISSION_DENIED:
-                    raise
             groups = await error_groups(site, queue)
         found += groups
     return sorted(found, key=_largest_first)

@@ -23,11 +23,11 @@ from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.quota import Quota, Usage, quotas_over
-from coord.workers.jobs.quota_usage import if_permitted, measure, read_quotas
+from coord.workers.jobs.quota_usage import measure, read_quotas
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.transitions import unchanged_since
 
 FRESH_MS = 1_000  # for so long, quotas and their usage are trusted
-_DENIED_MS = 60_000  # a user who may not read the quotas asks again after this time
 _ROOM_PARTS = 16  # one of them may be taken without measuring again
 DUTY_PARTS = 10  # a slow measurement is trusted for so many times its duration
 _NESTED_OPS_MAX = 64  # beside a larger transaction, a read is cheaper than sending it twice
@@ -101,9 +101,10 @@ class QuotaGuard:
 
         Raises:
             QuotaExceeded: it was not sent.
+            Refused: the same, if the user may not read the quotas.
         """
         if not (self._quotas and self._covers(news)):
-            if self._timer.now_unix_ms() in self._fresh_ms:
+            if self._timer.now_unix_ms() in self._fresh_ms or _is_accepted.get():
                 return await self._client.txn(compare, success, failure)
             whole = ops.txn(compare, success, failure)
             if len(success) <= _NESTED_OPS_MAX and (reply := await self._unless_changed(whole)):
@@ -122,7 +123,7 @@ class QuotaGuard:
 
     async def require_room(self, new: NewJob) -> None:
         """Raise QuotaExceeded unless a job fits that the caller is about to enqueue itself."""
-        if self._timer.now_unix_ms() not in self._fresh_ms:
+        if self._timer.now_unix_ms() not in self._fresh_ms and not _is_accepted.get():
             await self._read_quotas()
         if self._covers([new]):
             await self._admit([self._demand(new)])
@@ -139,7 +140,9 @@ class QuotaGuard:
     async def _unless_changed(self, txn: TxnOp) -> TxnReply | None:
         now_ms = self._timer.now_unix_ms()
         unchanged = unchanged_since(self._places.quota(""), self._revision)
-        reply = await if_permitted(self._client.txn([unchanged], [txn]))
+        reply = None
+        with if_permitted():  # the caller then sends both parts, and learns which one is refused
+            reply = await self._client.txn([unchanged], [txn])
         if reply is None or not reply.succeeded:
             return None
         self._fresh_ms = range(now_ms, now_ms + FRESH_MS)
@@ -151,8 +154,7 @@ class QuotaGuard:
         quotas, self._revision = await read_quotas(self._client, self._places)
         if quotas != self._quotas:
             self._quotas, self._measured = quotas, {}
-        self._fresh_ms = range(now_ms, now_ms + (FRESH_MS if self._revision else _DENIED_MS))
-        self._read_ms = self._fresh_ms
+        self._fresh_ms = self._read_ms = range(now_ms, now_ms + FRESH_MS)
 
     async def _admit(self, demands: list[_Demand | None]) -> None:
         """Count jobs as added; None stands for one that needs no room."""

@@ -1,7 +1,6 @@
 """Reads quotas, and measures their usage from the keys of the jobs: no counter can drift."""
 
-from collections.abc import Awaitable, Collection, Mapping
-from typing import TypeVar
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -23,29 +22,23 @@ from coord.workers.jobs.quota import (
     decode_quota,
     quotas_over,
 )
-
-T = TypeVar("T")
-
-
-async def if_permitted(request: Awaitable[T]) -> T | None:
-    """Return the result of a request; None if the user lacks a permission."""
-    try:
-        return await request
-    except Refused as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return None
+from coord.workers.jobs.role_fallback import if_permitted
 
 
 async def read_quotas(client: KeyStore, places: KeyLayout) -> tuple[dict[str, Quota], int]:
     """Return the quotas by name, and the revision of the read.
 
-    A role that was written by hand need not cover them; it finds none, at revision 0.
+    Raises:
+        Refused: the user may not read them, and so cannot know that there are none.
     """
     prefix = places.quota("")
-    reply = await if_permitted(client.get(prefix, prefix=True))
-    if reply is None:
-        return {}, 0
+    try:
+        reply = await client.get(prefix, prefix=True)
+    except Refused as error:
+        if error.code is ErrorCode.PERMISSION_DENIED:
+            grant = f"coord role grant ROLE read --prefix {prefix.decode(errors='replace')}"
+            error.args = (f"{error}; whoever adds jobs must keep to the quotas: {grant}",)
+        raise
     return {
         kv.key.removeprefix(prefix).decode(errors="replace"): quota
         for kv in reply.kvs
@@ -59,8 +52,9 @@ async def read_views(
     """Return quotas with their usage, as far as the user may read that."""
 
     async def view(name: str) -> QuotaView | None:
-        used = await if_permitted(measure(client, places, name, quotas[name]))
-        return None if used is None else QuotaView(name, quotas[name], used.jobs, used.size_bytes)
+        with if_permitted():
+            return await _view(client, places, name, quotas[name])
+        return None
 
     return tuple(filter(None, await with_each(list(quotas), view)))
 
@@ -69,9 +63,14 @@ async def refuse_if_full(client: KeyStore, places: KeyLayout, queues: Collection
     """Raise QuotaExceeded if a quota over one of these queues is full."""
     quotas, _ = await read_quotas(client, places)
     over = {name: quotas[name] for queue in sorted(queues) for name in quotas_over(queue, quotas)}
-    for view in await read_views(client, places, over):
+    for view in await with_each(list(over), lambda name: _view(client, places, name, over[name])):
         if view.is_full:
             raise QuotaExceeded(view.name, view.quota)
+
+
+async def _view(client: KeyStore, places: KeyLayout, name: str, quota: Quota) -> QuotaView:
+    used = await measure(client, places, name, quota)
+    return QuotaView(name, quota, used.jobs, used.size_bytes)
 
 
 async def measure(client: KeyStore, places: KeyLayout, name: str, quota: Quota) -> Usage:
@@ -82,7 +81,9 @@ async def measure(client: KeyStore, places: KeyLayout, name: str, quota: Quota) 
     """
     if name != SPACE:
         return await queue_usage(client, places, name.removeprefix(QUEUE_PREFIX), quota)
-    every = await if_permitted(stored_queues(client, places))
+    every = None
+    with if_permitted():
+        every = await stored_queues(client, places)
     found = await read_report(client, places) if every is None else {}
     readable = await permitted_queues(client, places) if every is None else every
     found |= await usage_by_queue(client, places, readable, quota)

@@ -43,7 +43,10 @@ async def send(
 
 @contextmanager
 def if_permitted() -> Iterator[None]:
-    """Skip the rest of a block of optional work once the user lacks a permission for it."""
+    """Skip the rest of a block of optional work once the user lacks a permission for it.
+
+    Never for a protection, such as a quota or encryption: what cannot be checked is refused.
+    """
     try:
         yield
     except Refused as error:
@@ -76,11 +79,10 @@ async def _reduced_events(
 
     if (unlogged := _rewritten(steps, is_event)) == steps:
         return steps
-    try:
+    found = None
+    with if_permitted():
         found = await client.get(places.subscriptions, prefix=True, count_only=True)
-    except Refused as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
+    if found is None:
         return _rewritten(steps, is_event, _unconditional)  # the steward drops what nobody wants
     if not found.count:
         return unlogged

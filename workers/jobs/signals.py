@@ -18,7 +18,7 @@ from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
@@ -41,6 +41,7 @@ from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move, unchanged_since
@@ -96,16 +97,14 @@ async def send_signal(
     for _ in range(TRIES_MAX):
         guards: tuple[Compare, ...] = ()
         try:
-            if (found := await find(site, job_id)) is None:
-                raise UnknownJob(job_id)
-            guards = await _receptive(site, found)
+            with if_permitted():  # a signaller cannot read jobs
+                if (found := await find(site, job_id)) is None:
+                    raise UnknownJob(job_id)
+                guards = await _receptive(site, found)
         except (UnknownJob, SignalRefused):
             if await _recipient(site, delivery):
                 return
             raise
-        except Refused as error:
-            if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller cannot read jobs
-                raise
         is_stored = await _store(site, job_id, delivery, Move(guards, ()))
         if is_stored or await _recipient(site, delivery):
             return

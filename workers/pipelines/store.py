@@ -36,7 +36,7 @@ from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.quota_usage import if_permitted
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waits import time_limit
@@ -346,7 +346,8 @@ class PipelineStore:
         request = RetryRequest(stage, again, _names(removed))
         for _ in range(TRIES_MAX):
             retry = await self._prepare_retry(pipeline, request, definition)
-            await if_permitted(self._warn_of_unique_keys(pipeline, retry.ended, retry.after))
+            with if_permitted():
+                await self._warn_of_unique_keys(pipeline, retry.ended, retry.after)
             if await self._reopen(pipeline, retry, overlap=overlap):
                 for each in retry.plan:
                     if each.action == "keep" and each.why:

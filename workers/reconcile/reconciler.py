@@ -16,7 +16,7 @@ import msgspec
 from attrs import Factory, define, evolve, frozen
 
 from coord.client import ops
-from coord.errors import CoordError, ErrorCode, Misuse
+from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
@@ -87,16 +87,15 @@ class Reconciler:
         """Apply one declaration of a program, and log what keeps it from taking effect."""
         if collect(definition):
             return
-        try:
+        change = None
+        with if_permitted():
             change = await self._apply(definition, "")
-        except CoordError as error:
-            if error.code is not ErrorCode.PERMISSION_DENIED:
-                raise
-            # A role written for 0.3.0 may cover the definition, but not its record.
+        if change is None:  # until it is renewed, a role of 0.4.0 may not write the record
             change = await self._apply(definition, "", has_record=False)
             key = record_key(self.places, change.kind, change.name).decode(errors="replace")
             if change.action == "change":
-                log.warning("without the permission to write %s, edits are overwritten", key)
+                text = "without the permission to write %s, edits are overwritten"
+                log.warning(f"{text}; see coord role renew", key)
         log_drift(change)
 
     async def with_removals(

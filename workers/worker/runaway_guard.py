@@ -7,6 +7,7 @@ which ends by itself, but not for recursion. A pause loses no job and repeats no
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import structlog
@@ -14,12 +15,13 @@ import structlog
 from coord.errors import MaybeDone, Unavailable
 from coord.workers.child_protocol import Spawned
 from coord.workers.flows.recorder import Held
+from coord.workers.interfaces import user_of
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.queues import PAUSE
 from coord.workers.jobs.quota import SPACE, Quota, QuotaView, Usage, quotas_over
 from coord.workers.jobs.quota_guard import DUTY_PARTS, FRESH_MS
-from coord.workers.jobs.quota_usage import if_permitted, prefix_usages, queue_usage, read_quotas
+from coord.workers.jobs.quota_usage import prefix_usages, queue_usage, read_quotas
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.keys import KEYED_PAGES
 from coord.workers.pipelines.spawns import fed_pages
@@ -80,13 +82,16 @@ class RunawayGuard:
     async def run(self) -> None:
         """Measure the quotas that recursive jobs add to, until cancelled."""
         timer = self._store.site.timer
+        with suppress(Unavailable):  # a role without the quotas fails now, not at some later spawn
+            if await user_of(self._store.client):
+                await read_quotas(self._store.client, self._store.places)
         while True:
             await self._added.wait()
             self._added.clear()
             unchecked, self._unchecked = self._unchecked, {}
             began_ms, pause_ms = timer.now_unix_ms(), FRESH_MS
             try:
-                if await if_permitted(self._check(unchecked)):
+                if await self._check(unchecked):
                     pause_ms = DUTY_PARTS * (timer.now_unix_ms() - began_ms)
             except (Unavailable, MaybeDone) as error:  # the next spawn causes another check
                 log.warning("cannot check spawned jobs against quotas", error=str(error))

@@ -23,7 +23,7 @@ from coord.workers import (
 )
 from coord.workers.jobs.order import Order, with_order
 from coord.workers.jobs.quota import Usage
-from coord.workers.jobs.quota_usage import read_quotas, read_report
+from coord.workers.jobs.quota_usage import read_quotas, read_report, refuse_if_full
 from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
 from coord.workers.quotas.chore import QuotaChore
@@ -56,6 +56,27 @@ async def under(name: str = "queue.q", **quota: int) -> tuple[World, JobStore]:
     world = World()
     await world.quotas.set(name, Quota(**quota))
     return world, world.producer()
+
+
+@pytest.mark.parametrize(("own", "space", "full"), [(10, 3, "space"), (2, 10, "queue.q")])
+@in_loop
+async def test_a_queue_keeps_to_its_own_quota_and_to_that_of_the_space(own, space, full) -> None:
+    world, jobs = await under(max_jobs=own)
+    await world.quotas.set("space", Quota(max_jobs=space))
+    for queue in ("other", "q", "q"):
+        await jobs.enqueue(queue, JOB)
+    with pytest.raises(QuotaExceeded, match=full):
+        await jobs.enqueue("q", JOB)
+    with pytest.raises(QuotaExceeded, match=full):
+        await refuse_if_full(world.client, world.places, ["q"])
+
+
+@in_loop
+async def test_a_quota_whose_usage_may_not_be_read_does_not_count_as_empty() -> None:
+    world, _ = await under(max_jobs=1)
+    denied = error_from(ErrorCode.PERMISSION_DENIED)
+    with patch.object(world.client, "txn", side_effect=denied), pytest.raises(type(denied)):
+        await refuse_if_full(world.client, world.places, ["q"])
 
 
 @in_loop

@@ -10,9 +10,9 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.errors import ErrorCode, Refused
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get
+from coord.workers.jobs.role_fallback import if_permitted
 
 GROUP = "coord.console"
 
@@ -22,12 +22,9 @@ async def list_queues(request: Request) -> list[dict[str, Any]]:
     client, found = console_of(request).jobs.client, []
     for entry in entry_points(group=GROUP, name="celery"):
         celery: Any = entry.load()
-        try:
+        with if_permitted():
             for space in await celery.celery_spaces(client):
                 found += await celery.celery_queues(client, space)
-        except Refused as error:
-            if error.code is not ErrorCode.PERMISSION_DENIED:
-                raise
     return [msgspec.structs.asdict(queue) for queue in found]
 
 

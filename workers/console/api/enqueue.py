@@ -10,7 +10,7 @@ from attrs import evolve
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import Misuse, Refused
 from coord.workers.app.catalog import Catalog
 from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
@@ -26,6 +26,7 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.options import options_from_data
 from coord.workers.jobs.order import split_order
 from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.reconcile.merge import same
 from coord.workers.views.redaction import redacted, restored
@@ -93,12 +94,9 @@ async def enqueue_jobs(
 
 
 async def _visible_workers(site: Site) -> Sequence[WorkerFunctions]:
-    try:
+    with if_permitted():
         return await knowing_workers(site.client, site.places)
-    except Refused as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
-        return ()  # with the application at hand, a role can enqueue without seeing them
+    return ()  # with the application at hand, a role can enqueue without seeing them
 
 
 async def _new_job(
