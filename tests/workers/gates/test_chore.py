@@ -14,6 +14,7 @@ from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import UnknownGate
+from coord.workers.gates import chore
 from coord.workers.gates.chore import GateChore
 from coord.workers.gates.conditions import (
     AllOf,
@@ -115,6 +116,29 @@ async def test_a_signal_is_used_up_by_the_batch_it_let_through() -> None:
         assert len(await worker.take("q")) == 1
         assert not await world.is_open("g")
         assert not (await world.gates.explain("g")).verdict.holds
+
+
+@in_loop
+async def test_a_job_and_its_signal_that_come_while_the_gate_opens_are_not_parted(monkeypatch):
+    world, read_gate, late = _World(), chore.read_gate, []
+
+    async def overtaken(*arguments):
+        reading = await read_gate(*arguments)
+        if reading.verdict.holds and reading.ready and not late:
+            late.append(await world.jobs.enqueue("q", Job("f")))
+            await world.gates.signal("g", "go")
+        return reading
+
+    monkeypatch.setattr(chore, "read_gate", overtaken)
+    async with world.steward():
+        await world.gates.set(Gate("g", Signal("go"), queue="q", rearm="empty"))
+        worker = await world.worker()
+        await world.put("q")
+        await world.gates.signal("g", "go")
+        await settle()
+        taken = await worker.take("q")
+        await settle()
+        assert len(taken + await worker.take("q")) == 2
 
 
 @in_loop
