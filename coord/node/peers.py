@@ -12,8 +12,7 @@ from coord.protocol.codec import Codec
 from coord.raft.messages import Member, Message
 
 DIRECTORY_LEVEL = 1  # directories in member lists
-USERS_LEVEL = 2  # users and roles
-DEGRADATION_LEVEL = 3  # the leader raises the space alarms, by the troubles that members report
+USERS_LEVEL = 2  # users and roles; no longer checked
 PACKED_LEVEL = 4  # snapshots with packed keys
 BUDGET_LEVEL = 5  # entries with a budget
 PARTS_LEVEL = 6  # incremental snapshots

@@ -20,7 +20,7 @@ from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
 from coord.node.membership.host_stats import HostStats
 from coord.node.membership.memory_policy import MemoryPolicy
-from coord.node.peers import FOR_EACH_LEVEL, USERS_LEVEL, Forward, ForwardRejected, peer_frames
+from coord.node.peers import FOR_EACH_LEVEL, Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
@@ -153,8 +153,7 @@ class Proposer:
             if self._unscreened.frames:  # later frames must wait too
                 self._unscreened.extend(part)
                 continue
-            outdated = self._directory.explain_outdated(self._directory.outdated(USERS_LEVEL))
-            screened = self.screening.screen(part, applying.store, applying.index, outdated)
+            screened = self.screening.screen(part, applying.store, applying.index)
             self._reject(screened.strangers, ErrorCode.LOG_IN_NEEDED, STRANGER)
             index = self.propose(screened.allowed, now_ms) if screened.allowed.frames else 0
             if index and screened.allowed.may_change_users:  # such a change is the last frame

@@ -70,7 +70,7 @@ class WriteAuthorizer:
         return self._open_from <= applied
 
     def screen(
-        self, drain: WriteBatch, store: Store, applied: int, outdated: str
+        self, drain: WriteBatch, store: Store, applied: int, outdated: str = ""
     ) -> AuthorizedWrites:
         """Check frames in order, as far as possible now; call proposed() next.
 
@@ -78,7 +78,7 @@ class WriteAuthorizer:
             drain: the collected frames.
             store: the applied state.
             applied: its index.
-            outdated: why some members may not support users; empty if all do.
+            outdated: has no effect; programs of 0.2.0 may pass it.
         """
         if self._edition != self._guard.edition:
             self._edition = self._guard.edition
@@ -92,7 +92,7 @@ class WriteAuthorizer:
                 if policy.is_on and not policy.knows(identity):
                     found.strangers.add(encoded, frame, origin, identity)
                     continue
-                judged = self._judge(frame, identity, store, applied, outdated)
+                judged = self._judge(frame, identity, store, applied)
             if judged is None or not is_open:
                 is_open = False
                 found.held.add(encoded, frame, origin, identity)
@@ -120,12 +120,7 @@ class WriteAuthorizer:
         self._unproposed.clear()
 
     def _judge(
-        self,
-        frame: WriteFrame,
-        identity: Identity,
-        store: Store,
-        applied: int,
-        outdated: str,
+        self, frame: WriteFrame, identity: Identity, store: Store, applied: int
     ) -> WriteFrame | None:
         """Return the permitted form of a frame, often the same; None: check it later."""
         rights = self._guard.policy.rights(identity)
@@ -143,7 +138,7 @@ class WriteAuthorizer:
                     ops.append(Invalid(denied.code, denied.detail))
                     continue
                 self._remember(identity.name, applied)
-                ops.append(_as_carried_out(op, outdated))
+                ops.append(_as_carried_out(op))
         except _TooEarlyError:
             return None
         if all(new is old for new, old in zip(ops, frame.ops, strict=True)):
@@ -167,11 +162,9 @@ class WriteAuthorizer:
             self._unproposed.append(lease)
 
 
-def _as_carried_out(op: WriteOp, outdated: str) -> WriteOp:
+def _as_carried_out(op: WriteOp) -> WriteOp:
     """Return a permitted write in the form that is used if there are users."""
     if touches_system(op):
-        if outdated:
-            return Invalid(ErrorCode.MEMBERS_TOO_OLD, outdated)
         fault = wrong_change(op)
         return Invalid(ErrorCode.INVALID_OPTION, fault) if fault else op
     if isinstance(op, DeleteRange | Txn):

@@ -12,7 +12,6 @@ from coord.node.membership.connectivity import Connectivity
 from coord.node.memory_plan import MemoryAlarm
 from coord.node.peers import (
     BUDGET_LEVEL,
-    DEGRADATION_LEVEL,
     DIRECTORY_LEVEL,
     FEATURE_LEVEL,
     Degradation,
@@ -146,10 +145,9 @@ class Directory:
             self.spared_by = leader
             self.edition += 1
 
-    def reports_degradation(self, node: int) -> bool | None:
-        """Whether a member leaves its space alarm to the leader; None: it was not heard yet."""
-        level = self._levels.get(node)
-        return None if level is None else level >= DEGRADATION_LEVEL
+    def was_heard(self, node: int) -> bool:
+        """Whether a member has introduced itself since this node started."""
+        return node in self._levels
 
     def set_etcd_urls(self, urls: tuple[str, ...]) -> None:
         """Note where clients of etcd reach the gateways beside this node."""

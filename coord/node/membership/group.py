@@ -90,19 +90,16 @@ class Group:
         self._replica.saving.all_read_parts = self.directory.all_support(PARTS_LEVEL)
 
     def alarm_due(self, now_ms: float) -> SetAlarm | None:
-        """Return the next change of a space alarm; the leader decides, unless it is too old."""
+        """Return the next change of a space alarm; only the leader decides."""
+        if not self._consensus.serves:
+            return None
         chores, store = self._replica.chores, self._replica.applying.store
-        consensus, directory = self._consensus, self.directory
-        if consensus.serves:
-            short = self.duties.short_of_space
-            alarm = chores.alarm_to_set(store, short, directory.reports_degradation, now_ms)
-            if alarm is not None or not store.alarms:
-                return alarm
-            followers = {int(peer.node): peer.is_responsive for peer in consensus.core.followers}
-            return chores.alarm_to_lift(store, followers, now_ms)
-        if directory.reports_degradation(consensus.soft_state.leader) is False:
-            return chores.alarm_due(store, self.vitals.free_bytes, now_ms)
-        return None
+        short = self.duties.short_of_space
+        alarm = chores.alarm_to_set(store, short, self.directory.was_heard, now_ms)
+        if alarm is not None or not store.alarms:
+            return alarm
+        followers = {int(peer.node): peer.is_responsive for peer in self._consensus.core.followers}
+        return chores.alarm_to_lift(store, followers, now_ms)
 
     def _update_connectivity(self, now_ms: float) -> bool:
         """Return whether the others must be told of a change."""

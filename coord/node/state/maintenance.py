@@ -110,7 +110,7 @@ class Maintenance:
         self,
         store: Store,
         short_of_space: Set[int],
-        reports_troubles: Callable[[int], bool | None],
+        was_heard: Callable[[int], bool],
         now_ms: float,
     ) -> SetAlarm | None:
         """Return the next alarm that a leader has to raise or clear, if any.
@@ -118,8 +118,7 @@ class Maintenance:
         Args:
             store: the store with the alarms.
             short_of_space: the members that must have one.
-            reports_troubles: whether a member leaves its alarm to the leader; those of older
-                versions clear their own.
+            was_heard: whether a member has reported its troubles; until then, its alarm stays.
             now_ms: the node's clock.
         """
         alarms = store.alarms
@@ -127,7 +126,7 @@ class Maintenance:
             return None
         for member in sorted({*alarms, *short_of_space}):
             wanted = member in short_of_space
-            if wanted != (member in alarms) and (wanted or reports_troubles(member)):
+            if wanted != (member in alarms) and (wanted or was_heard(member)):
                 self._alarm_sent_at_ms = now_ms
                 return SetAlarm(member, wanted)
         return None
@@ -135,7 +134,7 @@ class Maintenance:
     def alarm_due(self, store: Store, free_bytes: int, now_ms: float) -> SetAlarm | None:
         """Return the change of this node's alarm that its disk requires, if any.
 
-        Only for a member whose leader is of an older version, and does not decide about alarms.
+        No member calls it, because the leader decides; programs of 0.2.0 may.
         """
         reserve = self._settings.disk_reserve_bytes
         node = int(self._settings.node)

@@ -4,7 +4,7 @@ import pytest
 
 from coord.errors import ErrorCode
 from coord.node.membership.health_policy import describe
-from coord.node.peers import DEGRADATION_LEVEL, Degradation, Introduce
+from coord.node.peers import FEATURE_LEVEL, Degradation, Introduce
 from coord.node.state.maintenance import internal_frame
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
@@ -75,18 +75,6 @@ def test_a_full_member_fills_in_for_a_silent_one_and_only_later_raises_the_alarm
     assert leader.node.store.alarms == ()
 
 
-def test_an_older_member_keeps_the_alarm_that_it_has_raised_itself() -> None:
-    leader = Leader()
-    leader.level = DEGRADATION_LEVEL - 1
-    leader.pass_ms(2 * _SECOND_MS)
-    leader.node.parts.writes.take_internal(internal_frame(SetAlarm(3, True)))
-    leader.pass_ms(limits.ALARM_SILENCE_MS + 5 * _SECOND_MS)
-    assert leader.node.store.alarms == (3,)
-    leader.level = DEGRADATION_LEVEL
-    leader.pass_ms(3 * _SECOND_MS)
-    assert leader.node.store.alarms == ()
-
-
 def _handed_to(leader: Leader, for_ms: int) -> list[int]:
     """Return to whom the leadership was offered; nobody takes it."""
     offered = []
@@ -143,7 +131,7 @@ def _greeting(follower: Follower) -> HelloReply:
 
 
 def _introduce(follower: Follower, **fields: object) -> None:
-    head = (7, 1, 2, 1, "n2", "tcp://h:12", "tcp://h:2", DEGRADATION_LEVEL)
+    head = (7, 1, 2, 1, "n2", "tcp://h:12", "tcp://h:2", FEATURE_LEVEL)
     follower.hear(Introduce(*head, **fields))  # type: ignore[arg-type]
 
 
@@ -169,15 +157,13 @@ def test_a_follower_of_another_leader_is_not_spared_any_more() -> None:
     assert _greeting(follower).leader == 3
 
 
-def test_a_follower_raises_its_own_alarm_only_for_an_older_leader() -> None:
-    for level, raises in ((DEGRADATION_LEVEL, False), (DEGRADATION_LEVEL - 1, True)):
-        follower = Follower()
-        follower.storage.free = 0
-        head = (7, 1, 2, 1, "n2", "tcp://h:12", "tcp://h:2")
-        follower.hear(Introduce(*head, level))
-        follower.clock.advance(follower.settings.tick_ms)
-        follower.node.turn()
-        assert ("space alarm" in follower.reports) is raises
+def test_a_follower_leaves_its_alarm_to_the_leader() -> None:
+    follower = Follower()
+    follower.storage.free = 0
+    _introduce(follower)
+    follower.clock.advance(follower.settings.tick_ms)
+    follower.node.turn()
+    assert "space alarm" not in follower.reports
 
 
 def test_nobody_can_make_a_member_with_a_full_disk_the_leader() -> None:
