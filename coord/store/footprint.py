@@ -5,7 +5,7 @@ summed up in steps, which keeps this record small and tells how far to compact.
 """
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, takewhile
 
 import attrs
@@ -40,10 +40,17 @@ class _Step:
     last: int
     replaced_bytes: int
     own_bytes: int
+    made_bytes: int = 0
+    """The new keys and values; not counted for steps that were loaded from the archive."""
 
     @property
     def size_bytes(self) -> int:
         return self.replaced_bytes + self.own_bytes
+
+    @property
+    def bound_bytes(self) -> int:
+        """What it keeps in memory. No key can be packed while its change is there."""
+        return max(self.replaced_bytes, self.made_bytes) + self.own_bytes
 
 
 class Footprint:
@@ -58,9 +65,10 @@ class Footprint:
         self._replaced_bytes = self._own_bytes = 0  # of all steps
         # The last one with a run. It ends its step, so that `held_bytes` drops both together.
         self._run_revision = 0
+        self._saved_revision = 0  # of the last snapshot; it ends its step too
         self._evicted_bytes = 0  # of the steps that are only in the archive
         self._pinned: deque[tuple[int, int]] = deque()  # compacted steps: last revision and size
-        self._counted = (0, 0)  # changes of the next revision, and bytes that they replaced
+        self._counted = (0, 0, 0)  # changes of the next revision; bytes they replaced and made
         self._next_revision = max(space.history.first, 2)
         self.changes = 0
         """Number of changes counted so far."""
@@ -87,11 +95,27 @@ class Footprint:
     @property
     def incremental_snapshot_bytes(self) -> int:
         """Estimated size of the next incremental snapshot if all unpacked keys are new."""
-        size_bytes = self._unpacked_bytes(_ROW_BYTES) + self.unsaved_bytes
-        steps = takewhile(lambda step: step.last > self._space.archive.last, reversed(self._steps))
-        return size_bytes + sum(
-            [step.replaced_bytes + step.own_bytes // _MEMORY_PER_ROW for step in steps]
+        has_changed = self._space.revision > self._space.archive.last
+        return self.least_increment_bytes + has_changed * self._unpacked_bytes(_ROW_BYTES)
+
+    @property
+    def least_increment_bytes(self) -> int:
+        """The same if none of them is: the new history, and the newly packed keys."""
+        return self.unsaved_bytes + sum(
+            [
+                step.replaced_bytes + step.made_bytes + step.own_bytes // _MEMORY_PER_ROW
+                for step in self._unarchived_steps()
+            ]
         )
+
+    @property
+    def unarchived_bytes(self) -> int:
+        """Memory that the history since the last incremental snapshot keeps in use."""
+        return sum([step.bound_bytes for step in self._unarchived_steps()])
+
+    def _unarchived_steps(self) -> Iterator[_Step]:
+        self._refresh()
+        return takewhile(lambda step: step.last > self._space.archive.last, reversed(self._steps))
 
     @property
     def unsaved_bytes(self) -> int:
@@ -146,6 +170,15 @@ class Footprint:
             + writers.large_bytes
         )
 
+    def data_bytes(self, history_bytes: int) -> int:
+        """Return `held_bytes` without the history in memory, up to its usual size."""
+        return max(self.held_bytes - min(self.past_memory_bytes, history_bytes), 0)
+
+    @property
+    def archive_bytes(self) -> int:
+        """Size of the history on disk, which also has the new value of each change."""
+        return self._space.archive.size_bytes
+
     @property
     def past_bytes(self) -> int:
         """Size of the history from the compacted revision on."""
@@ -160,6 +193,7 @@ class Footprint:
     def steps(self) -> list[tuple[int, int, int]]:
         """Return the sizes of the history, for `restore`; all changes must have been counted."""
         assert self._next_revision > self._space.revision
+        self._saved_revision = self._space.revision
         return [(step.last, step.replaced_bytes, step.own_bytes) for step in self._steps]
 
     def restore(self, steps: list[tuple[int, int, int]]) -> None:
@@ -173,7 +207,7 @@ class Footprint:
         """Let the records up to revision `archived` be freed, except the newest `kept_bytes`."""
         history = self._space.history
         for step in reversed(self._steps):
-            kept_bytes -= step.size_bytes
+            kept_bytes -= step.bound_bytes
             if kept_bytes < 0:
                 history.evicted_below = max(history.evicted_below, min(step.last, archived) + 1)
                 break
@@ -245,7 +279,7 @@ class Footprint:
         if tally.first > self._next_revision:
             return min(tally.first - self._next_revision, _STRETCH_REVISIONS)
         tallies.popleft()
-        if tally.replaced_bytes > _STEP_BYTES // 2:
+        if tally.replaced_bytes > _STEP_BYTES // 2 or tally.made_bytes > _STEP_BYTES:
             return min(tally.last + 1 - tally.first, _STRETCH_REVISIONS)
         self._count_together(tally.last, tally.replaced_bytes, tally.made_bytes)
         return 0
@@ -277,6 +311,8 @@ class Footprint:
         if replaced_bytes > _STEP_BYTES // 2:
             return False
         made = [len(kv.key) + len(kv.value) for kv in entries if kv.version]  # type: ignore[union-attr]
+        if sum(made) > _STEP_BYTES:
+            return False
         last = self._next_revision + len(entries) - 1
         self._count_together(last, replaced_bytes, sum(made))
         return True
@@ -287,7 +323,7 @@ class Footprint:
             self._live_bytes += made_bytes - replaced_bytes
         count = last + 1 - self._next_revision
         self.changes += count
-        self._add(last, replaced_bytes, _VERSION_BYTES * count)
+        self._add(last, _VERSION_BYTES * count, replaced_bytes, made_bytes)
         self._next_revision = last + 1
 
     def _count_one(self, entry: Entry, before: KeyValue | None) -> None:
@@ -295,12 +331,12 @@ class Footprint:
         revision = self._next_revision
         if type(entry) is Record:
             own_bytes = _own_bytes(entry)
-            replaced_bytes = self._count_all(entry.each(), len(entry.changes), revision)
+            sizes = self._count_all(entry.each(), len(entry.changes), revision)
         else:
             assert type(entry) is KeyValue, "changes are counted before they are forgotten"
             own_bytes = _VERSION_BYTES
-            replaced_bytes = self._count_all([Change(entry, before, Cause.WRITTEN)], 1, revision)
-        self._add(revision, replaced_bytes, own_bytes)
+            sizes = self._count_all([Change(entry, before, Cause.WRITTEN)], 1, revision)
+        self._add(revision, own_bytes, *sizes)
         if type(entry) is Record and entry.runs:
             self._run_revision = revision
         self._next_revision = revision + 1
@@ -310,21 +346,21 @@ class Footprint:
         revision = self._next_revision
         record = self._space.history.entry(revision)
         assert type(record) is Record
-        begin, replaced_bytes = self._counted
+        begin, replaced_bytes, made_bytes = self._counted
         count = min(_PORTION_CHANGES, len(record.changes) - begin)
-        replaced_bytes += self._count_all(islice(record.each(begin), count), count, revision)
-        self._counted = (begin + count, replaced_bytes)
+        replaced, made = self._count_all(islice(record.each(begin), count), count, revision)
+        self._counted = (begin + count, replaced_bytes + replaced, made_bytes + made)
         if self._counted[0] < len(record.changes):
             return False
-        self._add(revision, self._counted[1], _own_bytes(record))
+        self._add(revision, _own_bytes(record), *self._counted[1:])
         if record.runs:
             self._run_revision = revision
-        self._counted = (0, 0)
+        self._counted = (0, 0, 0)
         self._next_revision = revision + 1
         return True
 
-    def _count_all(self, changes: Iterable[Changed], count: int, revision: int) -> int:
-        """Count the changes of one revision, of which there can be a million."""
+    def _count_all(self, changes: Iterable[Changed], count: int, revision: int) -> tuple[int, int]:
+        """Count up to a million changes of one revision; return the bytes replaced and made."""
         self.changes += count
         replaced_bytes = made_bytes = 0
         for each in changes:
@@ -338,24 +374,25 @@ class Footprint:
                 replaced_bytes += len(before.key) + len(before.value)
         if revision > self._live_revision:
             self._live_bytes += made_bytes - replaced_bytes
-        return replaced_bytes
+        return replaced_bytes, made_bytes
 
-    def _add(self, revision: int, replaced_bytes: int, own_bytes: int) -> None:
-        size_bytes = replaced_bytes + own_bytes
+    def _add(self, revision: int, own_bytes: int, replaced_bytes: int, made_bytes: int) -> None:
+        step = _Step(revision, replaced_bytes, own_bytes, made_bytes)
         self._replaced_bytes += replaced_bytes
         self._own_bytes += own_bytes
         last, history = self._steps[-1] if self._steps else None, self._space.history
         if (
             last is None
-            or last.size_bytes + size_bytes > _STEP_BYTES
+            or last.bound_bytes + step.bound_bytes > _STEP_BYTES
             or last.last < history.evicted_below
-            or last.last == self._run_revision
+            or last.last in (self._run_revision, self._saved_revision)
         ):
-            self._steps.append(_Step(revision, replaced_bytes, own_bytes))
+            self._steps.append(step)
             return
         last.last = revision
         last.replaced_bytes += replaced_bytes
         last.own_bytes += own_bytes
+        last.made_bytes += made_bytes
 
 
 def _own_bytes(record: Record) -> int:

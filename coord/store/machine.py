@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Container, Iterator
 from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby, takewhile
+from sys import maxsize
 from typing import Any
 
 import msgspec
@@ -180,6 +181,16 @@ class Store:
     def has_evicted_history(self) -> bool:
         """Whether this member has some of the history only on disk."""
         return self._space.history.has_evicted
+
+    @property
+    def archived_revision(self) -> int:
+        """Up to where this member has the history on disk."""
+        return self._space.archive.last
+
+    @property
+    def packable_below(self) -> int:
+        """The oldest revision in memory; only keys from before it can be packed."""
+        return self._space.history.kept_from
 
     @property
     def lease_count(self) -> int:
@@ -577,6 +588,12 @@ class Store:
         """
         self.ledger = saved.adopt(files, hot_history_bytes)
 
+    def evict_saved_history(self) -> None:
+        """Like `adopt`, for the newest history too, so that its keys can be packed."""
+        archived = self._space.archive.last
+        if archived and self._space.history.first <= archived:
+            self.footprint.evict_history(archived, 0)
+
     def content(self, revision: int) -> Iterator[bytes]:
         """Start to encode all keys at a kept revision, in slices while the store continues.
 
@@ -619,18 +636,25 @@ class Store:
         self._by_key.forget()
         return self._space.tidy(items_max)
 
-    def pack(self, packing: PackingSettings, idle_below: int, time_ms: int) -> bool:
+    def pack(
+        self,
+        packing: PackingSettings,
+        idle_below: int,
+        time_ms: int,
+        unsaved_bytes_max: int = maxsize,
+    ) -> bool:
         """Pack or unpack some keys, for about two milliseconds. This has no visible effect.
 
         Args:
             packing: which keys to pack.
             idle_below: keys that were last written before this revision count as idle.
             time_ms: the present cluster time, which may be later than that of the last entry.
+            unsaved_bytes_max: no block is written while so many bytes wait for a snapshot.
 
         Returns:
             Whether there may be more to do now.
         """
-        return self._packer.step(packing, idle_below, time_ms)
+        return self._packer.step(packing, idle_below, time_ms, unsaved_bytes_max)
 
 
 def _writer_expired(detail: str) -> ErrorReply:

@@ -41,7 +41,7 @@ class PackingSettings:
     """How long before the end of a lease its keys are unpacked."""
     block_keys: int = KEYS_MAX
     hot_history_bytes: int = 16 * limits.MIB
-    """So much of the newest history stays in memory although it is on disk."""
+    """So much of the newest history, with its new values, stays in memory although on disk."""
 
     def is_crowded(self, unpacked_keys: int) -> bool:
         """Whether so many unpacked keys are too many."""
@@ -90,11 +90,15 @@ class Packer:
         self._listed = set(space.packed.lease_counts)
         self._ending = (0, b"")  # the lease being unpacked, and from which key on
 
-    def step(self, packing: PackingSettings, idle_below: int, time_ms: int) -> bool:
+    def step(
+        self, packing: PackingSettings, idle_below: int, time_ms: int, unsaved_bytes_max: int
+    ) -> bool:
         """See `Store.pack`."""
         space = self._space
         if self._unpack_ending(time_ms + packing.lease_lead_ms):
             return True
+        if space.packed.unsaved_bytes >= unsaved_bytes_max:
+            return False
         if space.can_pack and packing.is_crowded(len(space.latest)):
             kept_from = space.history.kept_from
             idle_below = min(idle_below, kept_from)

@@ -4,6 +4,8 @@ Entries are applied in order, so a renewal waits for all that was proposed befor
 therefore has only a limited amount of large frames proposed and not yet applied. Further ones wait
 here, and their writers take turns. A client has a limited amount of writes in flight, so this slows
 it down. Small frames pass at once, unless earlier ones of their writer wait. Renewals always pass.
+
+While the leader moves data to its disk to stay below its memory limit, all but tiny frames wait.
 """
 
 from collections import OrderedDict, deque
@@ -14,6 +16,7 @@ from coord.protocol.frames import WriteFrame, only_renews, work_of
 
 _SMALL_SHARE = 256  # a small frame has at most this share of the window
 _BYTES_PER_OP = 2048  # take as long to store and send as an operation takes to apply
+_TINY_BYTES = 1024
 
 _Item = tuple[bytes, WriteFrame, Origin, Identity]
 
@@ -35,6 +38,8 @@ class Admission:
         self._unapplied: deque[tuple[int, int]] = deque()  # log index and work
         self._admitted = 0  # work that has no index yet
         self._work = 0  # the sum of both
+        self.is_closed = False
+        """Whether all but tiny frames wait."""
         self.waiting_bytes = 0
         """Size of the frames that wait."""
 
@@ -42,7 +47,7 @@ class Admission:
         """Whether a large frame can be proposed, now that the log is applied up to an index."""
         while self._unapplied and self._unapplied[0][0] <= applied:
             self._work -= self._unapplied.popleft()[1]
-        return self._work < self._window_ops
+        return self._work < self._window_ops and not self.is_closed
 
     def admit(self, drain: WriteBatch, applied: int) -> tuple[WriteBatch, WriteBatch | None]:
         """Take new frames; call proposed() next.
@@ -92,7 +97,8 @@ class Admission:
     def _work_of(self, encoded: bytes, frame: WriteFrame) -> int:
         """Return the work of a large frame; 0 for others."""
         work = work_of(frame.ops) + len(encoded) // _BYTES_PER_OP
-        return 0 if work <= self._small_ops or only_renews(frame) else work
+        is_small = len(encoded) < _TINY_BYTES if self.is_closed else work <= self._small_ops
+        return 0 if is_small or only_renews(frame) else work
 
     def _take_next(self, into: WriteBatch) -> int:
         """Move a frame of the writer whose turn it is; return its work."""

@@ -68,6 +68,7 @@ class Frontend:
         self._streams = streams = connections.streams
         self._consensus = consensus
         self._applier = applying
+        self._replica = replica
         self.proposing = Proposer(
             settings=settings,
             consensus=consensus,
@@ -145,7 +146,7 @@ class Frontend:
 
     def submit(self, now_ms: float) -> None:
         """Propose or forward the collected writes, and request one index for the reads."""
-        self.proposing.send(now_ms)
+        self.proposing.send(now_ms, lets_data_wait=self._replica.is_making_room)
         self._read_server.ask(now_ms)
 
     def answer(self, now_ms: float) -> None:

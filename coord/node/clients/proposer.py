@@ -82,8 +82,9 @@ class Proposer:
         )
         return is_due and self._consensus.serves and self.screening.is_open(applied)
 
-    def send(self, now_ms: float) -> None:
+    def send(self, now_ms: float, *, lets_data_wait: bool = False) -> None:
         """Propose the collected writes, normally as one entry, or forward them to the leader."""
+        self._admission.is_closed = lets_data_wait
         soft_state = self._consensus.soft_state
         term = soft_state.term if self._consensus.serves else 0
         if term != self._admitting_term:

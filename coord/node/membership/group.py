@@ -80,6 +80,7 @@ class Group:
         """Do the periodic work; the node's count of ticks has grown from `before` to `ticks`."""
         self._check_health(now_ms)
         self.memory.check_members(self._degradation.now, now_ms)
+        self._replica.plan = self.memory.plan
         every = _INTRODUCE_TICKS if self.directory.all_introduced else _MEET_TICKS
         is_due = before == 0 or before // every != ticks // every
         is_due |= self._update_connectivity(now_ms)

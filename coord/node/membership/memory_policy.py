@@ -101,7 +101,7 @@ class MemoryPolicy:
         """Compare the size of the store with the plan."""
         plan, footprint = self.plan, self._applier.store.footprint
         held_bytes = footprint.held_bytes
-        self.data_bytes = max(held_bytes - min(footprint.past_memory_bytes, plan.history_bytes), 0)
+        self.data_bytes = footprint.data_bytes(plan.history_bytes)
         if self._reaches(MemoryAlarm.EXHAUSTED, held_bytes, plan.exhausted_bytes):
             self.own_alarm = MemoryAlarm.EXHAUSTED
         elif self._reaches(MemoryAlarm.FULL, self.data_bytes, plan.full_bytes):

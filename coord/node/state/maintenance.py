@@ -72,6 +72,8 @@ class Maintenance:
         """
         beyond_bytes = self._beyond_bytes(store, plan or self._settings.memory, alarm)
         target = max(self._beyond_revisions(store), beyond_bytes)
+        if store.alarms and store.footprint.archive_bytes > limits.HISTORY_BYTES // _ALARM_SHARE:
+            target = max(target, min(store.archived_revision + 1, store.revision))
         if target <= max(store.compact_revision, self._compacting_to):
             return None
         self._compacting_to = target

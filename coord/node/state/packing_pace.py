@@ -1,6 +1,7 @@
 """Gives the packing of keys its share of the loop's time, and knows which keys are idle."""
 
 from collections import deque
+from sys import maxsize
 
 import attrs
 
@@ -28,8 +29,9 @@ class PackingPace:
         self.has_begun = False
         """Whether the store has ever been large enough; most are not."""
         self.has_more = False
-        """Whether the last step has left work."""
+        """Whether the last step has left work, or more keys can be packed since."""
         self._idle_revision = 0  # this one and all before are old enough
+        self._packable_below = 0
 
     def tick(self, store: Store, now_ms: float, is_tight: bool = False) -> None:
         """Allow the steps of one tick. While memory is tight, all that can be packed is."""
@@ -43,6 +45,8 @@ class PackingPace:
         self.has_begun |= bool(excess or packed)
         more = excess and _EXCESS_PARTS * excess // most
         self.steps = min(1 + more, _STEPS_MAX) if self.has_begun else 0
+        before, self._packable_below = self._packable_below, store.packable_below
+        self.has_more |= self.has_begun and before != self._packable_below
 
     def _sample(self, store: Store, now_ms: float) -> None:
         """Find the keys that are idle: old enough, or older than as many new keys as may stay.
@@ -59,14 +63,14 @@ class PackingPace:
             self._idle_revision = revision
             samples.popleft()
 
-    def go_on(self, store: Store, time_ms: int) -> None:
-        """Do one of the steps; `time_ms` is the cluster time."""
+    def go_on(self, store: Store, time_ms: int, unsaved_bytes_max: int = maxsize) -> None:
+        """Do one of the steps; see `Store.pack`."""
         packed = store.packed_count
         idle = store.revision if self._packing is self._eager else self._idle_revision
         if self._packing is self._early:
             idle = 0
-        self.has_more = has_more = store.pack(self._packing, idle + 1, time_ms)
-        self.steps = self.steps - 1 if has_more and store.packed_count != packed else 0
+        self.has_more = has_more = store.pack(self._packing, idle + 1, time_ms, unsaved_bytes_max)
+        self.steps = max(self.steps - 1, 0) if has_more and store.packed_count != packed else 0
 
     def hurry(self, store: Store) -> bool:
         """Do a step out of turn, as while memory is tight; return whether there may be more."""

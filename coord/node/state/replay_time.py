@@ -21,7 +21,7 @@ class ReplayTime:
         """Want a snapshot from `limit_ms` on; 0: never."""
         self.spent_ms = 0.0
         self._limit_ms = limit_ms
-        self._now_ms = 0.0
+        self.now_ms = 0.0
         self._since_ms: float | None = None
         self._last_sample = (0.0, 0.0)  # when, and `spent_ms` then
         self._operations = 0  # at that look
@@ -30,7 +30,7 @@ class ReplayTime:
 
     def tick(self, now_ms: float, operations: int = 0) -> None:
         """Note the time, and how many reads, writes and events the member has served so far."""
-        self._now_ms = now_ms
+        self.now_ms = now_ms
         if self._since_ms is None:
             self._since_ms, self._last_sample = now_ms, (now_ms, 0.0)
         sampled_ms, spent_ms = self._last_sample
@@ -42,13 +42,13 @@ class ReplayTime:
 
     def restart(self) -> None:
         """Note that a snapshot begins."""
-        self._last_sample = (self._now_ms, 0.0)
-        self._since_ms, self.spent_ms = self._now_ms, 0.0
+        self._last_sample = (self.now_ms, 0.0)
+        self._since_ms, self.spent_ms = self.now_ms, 0.0
 
     def ended(self, yielded_ms: float = 0.0) -> None:
         """Note that the snapshot is over; for `yielded_ms`, it has waited for clients."""
-        self._since_ms = (self._since_ms or self._now_ms) + yielded_ms
-        self._took_ms = self._now_ms - self._since_ms
+        self._since_ms = (self._since_ms or self.now_ms) + yielded_ms
+        self._took_ms = self.now_ms - self._since_ms
 
     @property
     def is_quiet(self) -> bool:
@@ -61,7 +61,7 @@ class ReplayTime:
             return False
         busy_ms = unpacked_keys / _BUSY_KEYS_MS
         # Keys are packed only between snapshots.
-        has_paused = self._now_ms - self._since_ms >= 2 * self._took_ms
+        has_paused = self.now_ms - self._since_ms >= 2 * self._took_ms
         return has_paused and (self.is_quiet or self.spent_ms >= busy_ms)
 
     def is_due(self, footprint: Footprint, is_packed: bool) -> bool:
@@ -71,4 +71,4 @@ class ReplayTime:
         cost_ms = footprint.snapshot_ms(is_packed)
         if not self.is_quiet and self.spent_ms < _BUSY_GAIN * cost_ms:
             return False
-        return self._now_ms - self._since_ms >= _PAUSES * max(cost_ms, self._took_ms)
+        return self.now_ms - self._since_ms >= _PAUSES * max(cost_ms, self._took_ms)

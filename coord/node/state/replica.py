@@ -23,6 +23,8 @@ _UNAPPLIED_PARTS = 6  # entries that wait to be applied may take one such part o
 _BEHIND_ENTRIES = 8
 _SECOND_STORE_SHARE = 0.25  # of the limit for data: a larger store is freed before another loads
 _TIGHT_SHARE = 0.75  # of the limit for data, from which keys are packed without being idle
+_SHORT_SHARE = 0.8  # of it, from which new data waits while the member moves data to its disk
+_WAIT_MS_MAX = 2_000.0  # after so long, some of it is let in, so that no request times out
 
 
 class Replica:
@@ -44,6 +46,10 @@ class Replica:
         self.time.restart(applying.store.time_ms, clock.now_ms())
         self.is_overrun = False
         """Whether entries arrive so much faster than they are applied that memory runs short."""
+        self.is_making_room = False
+        """Whether new data should wait, because memory is short and about to be freed."""
+        self.plan = settings.memory
+        """That of the member with the smallest limit, by which the alarm is raised."""
         self.expiring_index = 0
         """Entries up to here are the next to leave the log, in memory or on disk."""
         self._settings = settings
@@ -58,13 +64,24 @@ class Replica:
         self._check_at_revision = 0
         self._operations = 0  # reads, events and writes until the last tick that looked
         self._more_to_tidy = False
+        self._waits_since_ms = 0.0
         self._changes = applying.store.footprint.changes  # at the last tidying of the store
 
     @property
     def is_busy(self) -> bool:
         """Whether there is more to do without new input."""
-        has_chores = self._more_to_tidy or self._packing.steps > 0
-        return self.applying.backlog or self.saving.can_go_on or has_chores
+        has_chores = self._more_to_tidy or self._has_packing
+        has_entries = self.applying.backlog and not self._holds_entries
+        return has_entries or self.saving.can_go_on or has_chores
+
+    @property
+    def _has_packing(self) -> bool:
+        return self._packing.steps > 0 or (self.is_making_room and self._packing.has_more)
+
+    @property
+    def _holds_entries(self) -> bool:
+        """A leader lets large writes wait. A follower that is slower must let the entries wait."""
+        return self.is_making_room and not (self._consensus.leads or self.applying.is_loading)
 
     def used_level(self) -> int:
         """Return the feature level of the snapshot and the log; 0 if 0.3.0 can read both."""
@@ -77,14 +94,14 @@ class Replica:
         deadline_ms = self.applying.store.next_deadline_ms()
         if deadline_ms is not None and deadline_ms <= self.time.reckon_ms(until_ms):
             return True
-        return self._packing.has_more or self.saving.busy
+        return self._packing.has_more or self.saving.busy or self.is_making_room
 
     def apply(self, now_ms: float) -> None:
         """Apply a slice of the committed entries; a new leader serves once it has caught up."""
         applying, consensus, settings = self.applying, self._consensus, self._settings
         if applying.is_loading and (replaced := applying.load_slice(self._clock.now_ms)):
             self._report("store replaced", {"index": replaced.index})
-        if consensus.committed and not self._makes_room():
+        if consensus.committed and not (self._holds_entries or self._makes_room()):
             entries_max, ops_max = settings.apply_slice_entries, settings.apply_slice_ops
             took_ms = applying.apply_slice(entries_max, ops_max, self.time, self._clock.now_ms)
             self.saving.replay.spent_ms += took_ms
@@ -126,7 +143,7 @@ class Replica:
         """
         applying = self.applying
         revision = applying.store.revision
-        paces = self._packing.has_begun or self.saving.busy
+        paces = self._packing.has_begun or self.saving.busy or self.is_making_room
         if not is_slow and revision < self._check_at_revision and not paces:
             return
         self._check_at_revision = revision + _CHECK_REVISIONS
@@ -137,7 +154,16 @@ class Replica:
             unapplied_bytes = sum([len(entry.payload) for entry in self._consensus.committed])
             self.is_overrun = unapplied_bytes > plan.share(_UNAPPLIED_PARTS, maxsize)
         held_bytes = footprint.held_bytes
-        self._packing.tick(applying.store, now_ms, held_bytes > _TIGHT_SHARE * plan.full_bytes)
+        is_tight = held_bytes > _TIGHT_SHARE * self.plan.full_bytes
+        if is_tight and self.saving.is_incremental:
+            applying.store.evict_saved_history()
+        self._packing.tick(applying.store, now_ms, is_tight)
+        is_short = is_tight and (
+            footprint.data_bytes(plan.history_bytes) > _SHORT_SHARE * self.plan.full_bytes
+        )
+        # No key is packed during a snapshot, so packing comes first.
+        is_packing = self._packing.has_more and not self.saving.is_under_way
+        self.saving.short_of_bytes = self.plan.full_bytes if is_short and not is_packing else 0
         # Versions that share a value here would each have their own after loading.
         awaits_compaction = (
             held_bytes > plan.exhausted_bytes + plan.history_bytes
@@ -152,6 +178,12 @@ class Replica:
             self._report("snapshot started", {"index": applying.index})
         self.saving.pace(applying.store, self._operations - before)
         self._more_to_tidy = True
+        if not self.is_making_room:
+            self._waits_since_ms = now_ms
+        is_at_work = is_packing or self.saving.frees_memory
+        self.is_making_room = (
+            is_short and is_at_work and now_ms < self._waits_since_ms + _WAIT_MS_MAX
+        )
 
     def go_on(self) -> None:
         """Save a slice of a snapshot, free a slice of compacted history, and pack some keys."""
@@ -161,10 +193,15 @@ class Replica:
         if self.saving.busy:
             with self.applying.store.meter.pausing(self.applying.pause):
                 self.saving.go_on()
+            if room_bytes := self.saving.lacked_bytes:
+                self.saving.lacked_bytes = 0
+                helps = "free space on this disk, or delete more keys"
+                self._report("snapshot does not fit", {"room_bytes": room_bytes, "hint": helps})
         if self._more_to_tidy:
             self._tidy()
-        if self._packing.steps:
-            self._packing.go_on(self.applying.store, self.time.reckon_ms(self._clock.now_ms()))
+        if self._has_packing:
+            store, time_ms = self.applying.store, self.time.reckon_ms(self._clock.now_ms())
+            self._packing.go_on(store, time_ms, self.saving.unsaved_bytes_max(store))
 
     def _tidy(self) -> None:
         """Free compacted history, faster than new entries can add to it."""

@@ -13,6 +13,7 @@ snapshot is replaced by one that it can read; until then, that member refuses th
 import math
 from collections.abc import Iterator
 from enum import IntEnum
+from sys import maxsize
 
 from coord.node.settings import NodeSettings
 from coord.node.state.replay_time import BUSY_OPERATIONS_MS, ReplayTime
@@ -35,6 +36,8 @@ _PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
 _COPY_BYTES_MAX = 128 * 1024 * 1024  # by one snapshot, to empty part files
 _UNSAVED_BYTES = 16 * 1024 * 1024  # of packed keys in memory are worth a snapshot,
 _UNSAVED_KEY_BYTES = 100  # if that is so much for each unpacked key, all of which it has to visit
+_URGENT_SHARE = 32  # of the limit for data, which is worth a snapshot while memory is short
+_TRY_AGAIN_MS = 5_000  # after a snapshot has outgrown the free space
 _FREED_SHARE = 4  # a snapshot is due if it would free one such part of the space
 
 
@@ -54,6 +57,10 @@ class Snapshotter:
     ) -> None:
         self.is_short_of_space = False
         """Whether to take snapshots early, because the log they replace takes more space."""
+        self.short_of_bytes = 0
+        """The limit for data while the store is close to it, and all is packed that can be."""
+        self.lacked_bytes = 0
+        """The free space that the last snapshot has outgrown; the owner resets it."""
         self.all_read_packed: bool | None = None
         """Whether all members can load packed keys; None: not known."""
         self.all_read_parts: bool | None = None
@@ -81,6 +88,9 @@ class Snapshotter:
         self._retry_log_bytes = 0
         # Expected sizes of the last snapshot, and of one that did not fit.
         self._begun_bytes = self._refused_bytes = 0
+        self._written_bytes = 0
+        self._tried = (0, 0)  # the revision and the room of the last one, unless it has ended
+        self._tried_at_ms = 0.0
 
     @property
     def is_under_way(self) -> bool:
@@ -91,6 +101,11 @@ class Snapshotter:
     def busy(self) -> bool:
         """Whether slices are still to be taken from the store."""
         return self._slices is not None
+
+    @property
+    def frees_memory(self) -> bool:
+        """Whether an incremental snapshot is under way."""
+        return self._increment is not None
 
     @property
     def can_go_on(self) -> bool:
@@ -168,6 +183,7 @@ class Snapshotter:
             return False
         self._meta = SnapshotMeta(index, term, membership)
         self._begun_bytes, self._begun_format = self._bytes_of(store), self._format_for(store)
+        self._tried, self._written_bytes = (store.revision, self._room_bytes()), 0
         self._slices = self._begin(store)
         self._yielded_ms, self._compact_revision = 0, store.compact_revision
         self.replay.restart()
@@ -187,7 +203,7 @@ class Snapshotter:
         if self.busy and self._slices_left <= 0:
             self._yielded_ms += self._settings.tick_ms
         is_loaded = operations >= BUSY_OPERATIONS_MS * self._settings.tick_ms
-        is_patient = is_loaded and self.busy and not self._is_needed(store)
+        is_patient = is_loaded and self.busy and not (self.short_of_bytes or self._is_needed(store))
         self._slices_left = _PATIENT_SLICES if is_patient else math.inf
         holds_history = store.compact_revision > self._compact_revision
         self._slices_at_once = _HURRIED_SLICES if holds_history and not is_patient else 1
@@ -216,15 +232,29 @@ class Snapshotter:
             return self.replay.is_increment_due(store.key_count - store.packed_count)
         return self.replay.is_due(store.footprint, chosen is _Format.PACKED)
 
+    def unsaved_bytes_max(self, store: Store) -> int:
+        """Return how much of packed keys in memory is worth a snapshot, and fits into one."""
+        if self._best_format is not _Format.INCREMENTAL:
+            return maxsize
+        unpacked_keys = store.key_count - store.packed_count
+        most = self._settings.memory.share(
+            32, max(_UNSAVED_BYTES, _UNSAVED_KEY_BYTES * unpacked_keys)
+        )
+        return min(most, self._room_bytes() // 2) if self.is_short_of_space else most
+
+    def _makes_room(self, store: Store) -> bool:
+        """Whether memory is short, and a snapshot would let a good part of it go to the disk."""
+        if not self.short_of_bytes or self._best_format is not _Format.INCREMENTAL:
+            return False
+        freed_bytes = store.footprint.unarchived_bytes + store.footprint.unsaved_bytes
+        return freed_bytes >= self.short_of_bytes // _URGENT_SHARE
+
     def _frees_much(self, store: Store) -> bool:
         """Whether an incremental snapshot would free much memory, or much space."""
         if self._best_format is not _Format.INCREMENTAL:
             return False
         footprint = store.footprint
-        most_bytes = max(
-            _UNSAVED_BYTES, _UNSAVED_KEY_BYTES * (store.key_count - store.packed_count)
-        )
-        if footprint.unsaved_bytes >= self._settings.memory.share(32, most_bytes):
+        if footprint.unsaved_bytes >= self.unsaved_bytes_max(store) or self._makes_room(store):
             return True
         if not (self.replay.is_quiet or self.is_short_of_space):
             return False
@@ -256,7 +286,19 @@ class Snapshotter:
 
     def _fits(self, store: Store) -> bool:
         """Whether there is enough space for a snapshot and the growth of the log meanwhile."""
-        return self._bytes_of(store) <= self._room_bytes()
+        room_bytes = self._room_bytes()
+        if self._format_for(store) is not _Format.INCREMENTAL:
+            return self._bytes_of(store) <= room_bytes
+        revision, tried_bytes = self._tried
+        is_soon = (
+            revision == store.revision or self.replay.now_ms < self._tried_at_ms + _TRY_AGAIN_MS
+        )
+        if revision and is_soon and room_bytes < tried_bytes + _WORTHWHILE_BYTES:
+            return False
+        # Only writing it tells how many unpacked keys are saved already. `go_on` ends it in time.
+        if self.is_incremental:
+            return store.footprint.least_increment_bytes <= room_bytes
+        return self._bytes_of(store) <= room_bytes
 
     def _copy_bytes(self, store: Store) -> int:
         return min(self._room_bytes() - self._bytes_of(store), _COPY_BYTES_MAX)
@@ -276,6 +318,11 @@ class Snapshotter:
             if size_bytes >= _HURRIED_BYTES or not self.can_go_on:
                 break
             size_bytes += self._pass_slice()
+        self._written_bytes += size_bytes
+        if self.busy and self._increment is not None and self._written_bytes > self._tried[1]:
+            tried = self._tried
+            self.abandon()
+            self._tried, self._tried_at_ms, self.lacked_bytes = tried, self.replay.now_ms, tried[1]
 
     def _pass_slice(self) -> int:
         """Take the next slice from the store; return its size."""
@@ -301,6 +348,7 @@ class Snapshotter:
         if saved.meta != self._meta:
             return
         increment, self._meta, self._increment = self._increment, None, None
+        self._tried = (0, 0)
         self.replay.ended(self._yielded_ms)
         if saved.size_bytes == 0:
             # On a full disk, retry only when the log has grown or the store has shrunk.
@@ -326,6 +374,7 @@ class Snapshotter:
         self._slices = None
         self._held = None
         self._increment = None
+        self._tried = (0, 0)
 
     def replaced(self, meta: SnapshotMeta) -> None:
         """Note that a snapshot from the leader has replaced the state."""

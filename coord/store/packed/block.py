@@ -21,6 +21,9 @@ _PREFIXES_MAX = 8
 _KEY_HASH = Struct("<H")
 _LEVEL = 6  # a seventh smaller than level 1, for a microsecond more per job
 _CACHED_BLOCKS = 128
+_LARGE_KEY_BYTES = 3 * 1024  # blocks of such keys are up to four times as large as others
+_CACHED_LARGE_BLOCKS = 32
+_SAMPLE_BYTES = 4 * 1024
 _ROWS_WORK = 4
 _BYTES_PER_WORK = 512  # decompressed in a microsecond
 
@@ -94,6 +97,8 @@ def pack_block(rows: list[KeyValue]) -> PackedBlock:
     assert 0 < len(rows) <= KEYS_MAX
     columns = zip(*map(msgspec.structs.astuple, rows), strict=True)
     keys, values, creates, mods, versions, leases, claims = columns
+    key_bytes = (sum(map(len, keys)) + sum(map(len, values))) // len(keys)
+    level = _LEVEL if key_bytes < _LARGE_KEY_BYTES else _level_of_large(values)
     return PackedBlock(
         first=keys[0],
         last=keys[-1],
@@ -106,16 +111,22 @@ def pack_block(rows: list[KeyValue]) -> PackedBlock:
         version_max=max(versions),
         value_prefixes=joined_prefixes([value[:PREFIX_BYTES] for value in values]),
         gone=0,
-        key_bytes=(sum(map(len, keys)) + sum(map(len, values))) // len(keys),
+        key_bytes=key_bytes,
         leases=b"".join(map(LEASE.pack, dict.fromkeys(leases))),
         key_hashes=b"".join(map(key_hash, keys)),
         names=_compressed((keys, leases)),
-        rest=_compressed((values, creates, mods, versions, claims)),
+        rest=_compressed((values, creates, mods, versions, claims), level),
     )
 
 
-def _compressed(columns: object) -> bytes:
-    return zlib.compress(msgspec.msgpack.encode(columns), _LEVEL)
+def _level_of_large(values: Sequence[bytes]) -> int:
+    """Return a fast level, or none for values that look random and unlike each other."""
+    sample = b"".join([value[-_SAMPLE_BYTES // len(values) :] for value in values])
+    return int(16 * len(zlib.compress(sample, 1)) < 15 * len(sample))
+
+
+def _compressed(columns: object, level: int = _LEVEL) -> bytes:
+    return zlib.compress(msgspec.msgpack.encode(columns), level)
 
 
 class BlockCache:
@@ -125,17 +136,20 @@ class BlockCache:
         self.meter = Meter()
         self.names = lru_cache(_CACHED_BLOCKS)(_open_names)
         self.rest = lru_cache(_CACHED_BLOCKS)(_open_rest)
+        self._large_rest = lru_cache(_CACHED_LARGE_BLOCKS)(_open_rest)
 
     def clear(self) -> None:
         """Forget the results, which keep their files open."""
         self.names.cache_clear()
         self.rest.cache_clear()
+        self._large_rest.cache_clear()
 
     def rows(self, block: PackedBlock, places: Sequence[int]) -> list[KeyValue]:
         """Return the keys in some rows of a block."""
         self.meter.spend(_ROWS_WORK + len(places) * (1 + block.key_bytes // _BYTES_PER_WORK))
         keys, leases = self.names(block.names)
-        values, creates, mods, versions, claims = self.rest(block.rest)
+        rest = self.rest if block.key_bytes < _LARGE_KEY_BYTES else self._large_rest
+        values, creates, mods, versions, claims = rest(block.rest)
         return [
             KeyValue(
                 keys[at], values[at], creates[at], mods[at], versions[at], leases[at], claims[at]

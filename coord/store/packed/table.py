@@ -20,6 +20,8 @@ from coord.store.packed.page import Page, pages_of
 from coord.store.scan import next_bytes
 
 BLOCK_BYTES = 32 * 1024  # of keys and values; limits the time to open a block
+# Each block costs memory, so one of large values goes on to so many keys, or bytes:
+_FULL_KEYS, _LARGE_BYTES = 16, 128 * 1024
 _ADDED_BLOCKS = 4  # new blocks made by one call
 _NAMES_WORK = 32  # to open the names of a block
 _NAME_BYTES = 70  # overhead of a key in the list of a large removal
@@ -322,7 +324,11 @@ class PackedKeys:
         if at < len(blocks):
             high = next_bytes(blocks[at].last) if is_inside else blocks[at].first
             del rows[bisect_left(rows, high, key=_key) :]
-        rows = [kv for part in islice(divided(rows, block_keys), _ADDED_BLOCKS) for kv in part]
+        parts, rows = islice(divided(rows, block_keys), _ADDED_BLOCKS), []
+        for part in parts:
+            rows += part
+            if sum([len(kv.value) for kv in part]) >= 2 * BLOCK_BYTES:
+                break
         self._rewrite(at_page, at, at + is_inside, rows, block_keys)
         self._count_leases([kv.lease for kv in rows], 1)
         return len(rows)
@@ -343,6 +349,7 @@ class PackedKeys:
         """Replace the blocks [start, stop) of a page, one or none, by new ones with more keys."""
         blocks = self.pages[at_page].blocks if self.pages else []
         count = len(added) + sum(map(_count, blocks[start:stop]))
+        is_insertion = bool(added) and start < stop
         if start and _has_room(blocks[start - 1], count if start < stop else 1, block_keys):
             start -= 1
         old = blocks[start:stop]
@@ -352,7 +359,7 @@ class PackedKeys:
         if stop < len(blocks):  # in equal parts, so that the next key finds room in each
             block_count = ceil(len(both) / block_keys)
             block_keys = ceil(len(both) / block_count)
-        new = list(map(pack_block, divided(both, block_keys)))
+        new = list(map(pack_block, divided(both, block_keys, is_insertion)))
         for block in old:
             self._dirty.pop(block.last, None)
         self._account(old, -1)
@@ -396,11 +403,14 @@ def _has_room(block: PackedBlock, count: int, block_keys: int) -> bool:
     return block.count + count <= block_keys and 2 * block.count * block.key_bytes < BLOCK_BYTES
 
 
-def divided(rows: list[KeyValue], block_keys: int) -> Iterator[list[KeyValue]]:
-    """Yield the rows of each block."""
+def divided(
+    rows: list[KeyValue], block_keys: int, is_insertion: bool = False
+) -> Iterator[list[KeyValue]]:
+    """Yield the rows of each block. After an insertion they are small, as more will follow."""
     start = size_bytes = 0
     for stop, kv in enumerate(rows, 1):
         size_bytes += len(kv.key) + len(kv.value)
-        if stop - start == block_keys or size_bytes >= BLOCK_BYTES or stop == len(rows):
+        most_bytes = BLOCK_BYTES if is_insertion or stop - start >= _FULL_KEYS else _LARGE_BYTES
+        if stop - start == block_keys or size_bytes >= most_bytes or stop == len(rows):
             yield rows[start:stop]
             start, size_bytes = stop, 0

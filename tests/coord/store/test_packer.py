@@ -113,7 +113,10 @@ def test_packing_ends_near_the_limit() -> None:
 
 def test_packed_keys_take_a_fraction_of_memory_and_of_a_snapshot() -> None:
     plain, packed = ended(packing=PackingSettings(0)).store, ended().store
-    assert packed.footprint.memory_bytes * 5 < plain.footprint.memory_bytes
+    small, large = (
+        each.footprint.memory_bytes - each.footprint.past_memory_bytes for each in (packed, plain)
+    )
+    assert small * 10 < large
     size_bytes = len(b"".join(packed.snapshot(is_packed=True)))
     assert size_bytes <= packed.footprint.packed_snapshot_bytes
     assert size_bytes * 2 < len(b"".join(plain.snapshot()))

@@ -56,10 +56,12 @@ class Cluster(Leader):
     def writes(self, op: WriteOp, use_reserve: bool = False) -> bool:
         self._number += 1
         self.send(WriteFrame(5, self._number, self._number, (op,), use_reserve))
-        self.pass_ms(40)
-        ((reply,),) = [
-            each.replies for each in self.clients.take(ROUTE) if type(each) is WriteReply
-        ]
+        answers: list[Any] = []
+        for _ in range(60):  # it waits while the member tries to make room
+            self.pass_ms(40)
+            if answers := [each for each in self.clients.take(ROUTE) if type(each) is WriteReply]:
+                break
+        ((reply,),) = [each.replies for each in answers]
         assert type(reply) is not ErrorReply or reply.code == ErrorCode.NO_SPACE
         return type(reply) is not ErrorReply
 
