@@ -7,7 +7,6 @@ import pytest
 from coord.simulation.cluster.faults import Crash, Fault, Swarm
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
-from coord.store.keyspace import Keyspace
 from coord.store.packed.table import PackedKeys
 from coord.store.packer import PackingSettings
 
@@ -38,7 +37,7 @@ def test_a_write_that_leaves_its_key_packed_is_noticed(monkeypatch: pytest.Monke
 def test_a_lease_that_ends_without_its_packed_keys_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Keyspace, "unpack_lease", lambda _self, _lease: None)
+    monkeypatch.setattr(PackedKeys, "count_leased", lambda *_: 0)
     with pytest.raises((Violation, KeyError)):
         _run_worlds()
 
