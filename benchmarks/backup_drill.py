@@ -163,7 +163,7 @@ def main() -> int:
             hashes = asyncio.run(drill(cluster, storage, folder / "key", options.restores))
         archive = Archive(storage.place, key)
         spans = replay.list_spans(archive)
-        faults = list(replay.verify(archive, spans))
+        faults = list(replay.verify(archive, archive.listing()))
         click.echo("\n".join([*map(str, spans), *faults, f"{len(archive.names())} objects"]))
         equal = sum(
             replay.keys_hash(replay.restore(archive, revision=revision).store) == digest

@@ -8,21 +8,25 @@
       10+n     32   SHA-256 of the object's name and all bytes before
 
 A part contains bytes of a snapshot as `coord snapshot save` writes it; all others contain Entries.
+A record (description.py) is empty.
 """
 
 import hashlib
 import os
 import re
 import zlib
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
 
 from coord.backup.catalog import Kind, ObjectName, parse_name
+from coord.backup.description import Listing, Record, parse_record
 from coord.errors import Corruption, ErrorCode, Misuse
 from coord.process.directory_sync import sync_directory_at
 from coord.protocol.codec import Codec
+from coord.protocol.limits import MIB
 from coord.recipes.blobs import BlobStore
 from coord.recipes.errors import StorageMisconfigured, Undecodable
 from coord.wal.identity import IDENTITY_NAME
@@ -31,6 +35,26 @@ from coord.workers.codecs.encryption import Encryption
 _MAGIC = b"coordbak"
 _VERSION = 1
 _DIGEST_BYTES = 32
+_READ_AHEAD = 16  # objects: a day has thousands, and each costs a round trip
+_READ_AHEAD_BYTES = 8 * MIB
+
+
+class Link(msgspec.Struct, frozen=True, array_like=True):
+    """An entry that is not empty, by its hash. It has a time, so it is in only one history."""
+
+    index: int
+    digest: bytes
+
+
+def entry_hash(payload: bytes) -> bytes:
+    """Return the `digest` of a Link."""
+    return hashlib.sha256(payload).digest()[:16]
+
+
+def last_link(payloads: Sequence[bytes], first: int) -> Link | None:
+    """Return the link to the last of some entries that is not empty; `first` is their index."""
+    at = next((at for at in reversed(range(len(payloads))) if payloads[at]), None)
+    return None if at is None else Link(first + at, entry_hash(payloads[at]))
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True):
@@ -38,6 +62,8 @@ class Entries(msgspec.Struct, frozen=True, array_like=True):
 
     last_term: int
     payloads: tuple[bytes, ...] = ()
+    link: Link | None = None
+    """The entry before these, or the last one in a snapshot. 0.4.0 wrote none, and skips it."""
 
 
 _entries: Codec[Entries] = Codec(Entries)
@@ -76,19 +102,35 @@ class Archive:
         self._blobs.set_up()
 
     def names(self) -> list[ObjectName]:
-        """List the objects.
+        """List the objects; errors as for `listing`."""
+        return self.listing().names
+
+    def listing(self) -> Listing:
+        """List the objects and the records.
 
         Raises:
             Misuse: they are of unrelated clusters.
         """
-        names = list(filter(None, map(parse_name, self._blobs.names())))
-        if len(lineages := sorted({f"{name.lineage:016x}" for name in names})) > 1:
+        texts = self._blobs.names()
+        names = list(filter(None, map(parse_name, texts)))
+        records = list(filter(None, map(parse_record, texts)))
+        found = {name.lineage for name in names} | {record.lineage for record in records}
+        if len(lineages := [f"{each:016x}" for each in sorted(found)]) > 1:
             raise Misuse(
                 f"{self.place} has objects of several clusters, whose names begin with "
                 f"{' and '.join(lineages)}; move them to separate folders",
                 ErrorCode.WRONG_CLUSTER,
             )
-        return names
+        return Listing(names, records)
+
+    def write_record(self, record: Record) -> None:
+        """Store a record durably."""
+        self._blobs.write(str(record), [])
+
+    def delete_records(self, records: Collection[Record]) -> None:
+        """Delete records that were replaced."""
+        if records:
+            self._blobs.delete_where(set(map(str, records)).__contains__)
 
     def write(self, name: ObjectName, content: bytes | Entries) -> None:
         """Store an object durably."""
@@ -106,6 +148,16 @@ class Archive:
             Misuse: the key does not fit, or a newer version has written it.
         """
         return _entries.decode(self._read(name))
+
+    def read_ahead(self, logs: Sequence[ObjectName]) -> Iterator[tuple[ObjectName, Entries]]:
+        """Yield objects with their content, several read at once; errors as for `read_entries`."""
+        with ThreadPoolExecutor(_READ_AHEAD) as pool:
+            at = 0
+            while some := list(logs[at : at + _READ_AHEAD]):
+                while len(some) > 1 and sum(log.size_bytes for log in some) > _READ_AHEAD_BYTES:
+                    some.pop()
+                yield from zip(some, pool.map(self.read_entries, some), strict=True)
+                at += len(some)
 
     def read_snapshot(self, name: ObjectName) -> Iterator[bytes]:
         """Yield the parts of a snapshot; errors as for `read_entries`."""
@@ -152,7 +204,8 @@ class Archive:
 
 def _is_draft(text: str) -> bool:
     name, _, suffix = text.rpartition(".")
-    return parse_name(name) is not None and re.fullmatch("[0-9a-f]{8}", suffix) is not None
+    is_own = parse_name(name) or parse_record(name)
+    return is_own is not None and re.fullmatch("[0-9a-f]{8}", suffix) is not None
 
 
 def _digest(name: ObjectName, data: bytes) -> bytes:

@@ -6,12 +6,16 @@ writers only store some entries twice.
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
+from itertools import pairwise
 
 import attrs
 
+from coord.protocol.limits import MIB
+
+PART_BYTES = 4 * MIB  # each but the last of a snapshot has at least so many, and less than twice
 EPOCH = datetime.fromtimestamp(0, UTC)
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|snap|part)")
 
@@ -84,7 +88,7 @@ class Span:
     """The highest that a name tells."""
     logs: list[ObjectName] = attrs.Factory(list)
     beyond_gap: ObjectName | None = None
-    """The next object of this cluster, or one of a later cluster that has no snapshot."""
+    """The next object of this cluster."""
 
     @property
     def start(self) -> ObjectName:
@@ -96,16 +100,24 @@ class Span:
         """A description of the gap after it; empty without one."""
         if (beyond := self.beyond_gap) is None:
             return ""
-        if beyond.cluster != self.end.cluster:
-            return f"the snapshot before {beyond} is missing"
         last = _index_before(beyond)
         return f"entries {self.end.last + 1} to {last} are missing between {self.end} and {beyond}"
 
     def __str__(self) -> str:
         return (
             f"{time_text(self.start.unix_ms)} to {time_text(self.end.unix_ms)}, "
-            f"revisions {self.start.revision} to {self.last_revision}"
+            f"revisions {self.start.revision} to {self.last_revision}, "
+            f"cluster {self.end.cluster:016x}"
         )
+
+    def logs_after(self, snapshot: ObjectName, last: int) -> list[ObjectName]:
+        """Return the objects with the entries from a snapshot to an index, and later empty ones."""
+        return [
+            log
+            for log in self.logs
+            if min(log.first, log.last) <= last
+            and (log.last, log.unix_ms * (log.first > log.last)) > (snapshot.last, snapshot.unix_ms)
+        ]
 
     def extend(self, name: ObjectName) -> None:
         """Add an object that follows or overlaps the end."""
@@ -115,17 +127,28 @@ class Span:
             self.end = name
 
 
-def spans_of(names: Iterable[ObjectName]) -> list[Span]:
+def whole_snapshots(names: Collection[ObjectName]) -> set[ObjectName]:
+    """Return the snapshots that lack no part; only reading tells that of a short last one."""
+    offsets = defaultdict(list)
+    for name in sorted(name for name in names if name.kind is Kind.PART):
+        offsets[name.part(0)].append(name.size_bytes)
+    return {
+        name
+        for name in names
+        if name.kind is Kind.SNAPSHOT
+        and (own := offsets[name.part(0)])[:1] == [0]
+        and all(stop - start < 2 * PART_BYTES for start, stop in pairwise([*own, name.size_bytes]))
+    }
+
+
+def spans_of(names: Collection[ObjectName]) -> list[Span]:
     """Return what can be restored, ordered by the time at which it ends."""
-    by_cluster = defaultdict(list)
+    by_cluster, whole = defaultdict(list), whole_snapshots(names)
     for name in sorted(names, key=_order):
-        if name.kind is not Kind.PART:
+        if name.kind is Kind.LOG or name in whole:
             by_cluster[name.cluster].append(name)
     spans = [span for own in by_cluster.values() for span in _spans_of_cluster(own)]
     spans.sort(key=lambda span: span.end.unix_ms)
-    for cluster in by_cluster.keys() - {span.end.cluster for span in spans}:
-        if spans and by_cluster[cluster][-1].unix_ms > spans[-1].end.unix_ms:
-            spans[-1].beyond_gap = by_cluster[cluster][0]
     return spans
 
 
@@ -164,7 +187,7 @@ def expired(names: list[ObjectName], cluster: int, since_unix_ms: int) -> Iterat
     The newest snapshot of `cluster`, which is being followed, never expires.
     """
     alive = {cluster, *(name.cluster for name in names if name.unix_ms >= since_unix_ms)}
-    old = (name for name in names if name.kind is Kind.SNAPSHOT and name.unix_ms <= since_unix_ms)
+    old = (name for name in whole_snapshots(names) if name.unix_ms <= since_unix_ms)
     bases = {name.cluster: name for name in sorted(old)}
     for name in names:
         base = bases.get(name.cluster)

@@ -1,7 +1,8 @@
 """Saves what a cluster commits: a snapshot now and then, and all entries after it.
 
-The backup itself is the follower's only state. After a start or a failure, and once an hour, the
-follower lists the objects and continues where they end. Times are those of the members.
+The backup itself is the follower's only state. After a start or a failure, and every ten minutes,
+the follower lists the objects and continues where they end. It calls nothing saved before it has
+read or written all that a restore of the end needs. Times are those of the members.
 """
 
 import itertools
@@ -11,23 +12,25 @@ from collections.abc import Iterator
 import attrs
 import msgspec
 
-from coord.backup.archive import Archive, Entries
-from coord.backup.catalog import Kind, ObjectName, expired, spans_of, time_text
+from coord.backup.archive import Archive, Entries, Link, entry_hash, last_link
+from coord.backup.catalog import PART_BYTES, Kind, ObjectName, Span, time_text
+from coord.backup.description import Listing
+from coord.backup.keeper import Keeper, Wishes
 from coord.client.blocking import Client
 from coord.client.snapshot_parts import snapshot_parts
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError, Refused, Unavailable
 from coord.node.report import Report
-from coord.process.clock import unix_ms
 from coord.protocol.backup_position import PREFIX, BackupPosition
 from coord.protocol.codec import decode_batch
 from coord.protocol.limits import MIB
-from coord.protocol.requests import LogReply
+from coord.protocol.requests import DeleteRange, LogReply
 from coord.store.restart import survey
 
-_PART_BYTES = 4 * MIB
+_PART_BYTES = PART_BYTES
+_LINK_TRIES = 8  # entries before a snapshot, of which those of elections are empty
 _PUBLISH_MS = 15_000
 _PUBLISH_BYTES = 4 * MIB
-_LIST_MS = 3_600_000
+_LIST_MS = 600_000
 _SNAPSHOT_MS = 24 * 3_600_000
 _SNAPSHOT_LOG_BYTES = 64 * MIB  # or the size of the last snapshot, if that is more
 _GAP_PATIENCE_MS = 60_000  # for a silent member, which may still have the entries
@@ -44,22 +47,33 @@ class _Position:
     snapshot: ObjectName
     end: ObjectName
     term: int
+    link: Link | None
+    """The last saved entry, by which the cluster's log is known to be the same history."""
     log_bytes: int = 0
     """Saved since the snapshot."""
+    is_sound: bool = True
+    """Whether `end` is known to be restorable. If not, a new snapshot is due."""
 
 
 class Follower:
     """Keeps one backup up to date; its owner calls `step` every few seconds."""
 
-    def __init__(self, client: Client, archive: Archive, retention_ms: int, report: Report) -> None:
+    def __init__(self, client: Client, archive: Archive, wishes: Wishes, report: Report) -> None:
         self._client = client
         self._archive = archive
-        self._retention_ms = retention_ms
+        self._keeper = Keeper(archive, wishes, report)
         self._report = report
         self._position: _Position | None = None
         self._unfinished: list[ObjectName] = []  # the parts of a snapshot so far
+        self._sound: set[ObjectName] = set()  # read or written by this follower
+        self._snapshot_ms = _SNAPSHOT_MS
         self._listed_ms = self._published_ms = self._unpublished_bytes = 0
         self._stuck_since_ms: int | None = None
+
+    @property
+    def fork(self) -> str:
+        """A description of a second cluster that writes this backup; empty if none was seen."""
+        return self._keeper.fork
 
     def step(self) -> ObjectName:
         """Save everything that was committed before the call, and return the newest object.
@@ -67,13 +81,14 @@ class Follower:
         Raises:
             Unavailable: the cluster or the storage has failed. Nothing is damaged; call again.
             MaybeDone: likewise.
-            Misuse: the backup is of another cluster, or has another key.
+            Misuse: the backup is of another cluster or history, or has another key.
             Refused: the user is not root, or the leader is older than 0.4.0.
         """
         head = self._client.read_log()
         position, self._position = self._position, None  # a failure leaves it unknown
         is_stale = abs(head.unix_ms - self._listed_ms) >= _LIST_MS
-        if position is None or position.end.cluster != head.cluster or is_stale:
+        is_resumed = position is None or position.end.cluster != head.cluster or is_stale
+        if is_resumed:
             position = self._resume(head)
         if position is not None:
             try:
@@ -83,8 +98,10 @@ class Follower:
                 position = None
         if position is None or self._is_snapshot_due(position):
             position = self._save_snapshot(head, position)
+            self._keeper.settle(head.cluster, position.snapshot.unix_ms)
             self._publish(position.end)
-            self._expire(head, self._archive.names())
+        elif is_resumed:
+            self._keeper.settle(head.cluster, position.snapshot.unix_ms)
         self._position = position
         return position.end
 
@@ -92,43 +109,88 @@ class Follower:
         """Find the end of this cluster's newest span; None if a new one must begin."""
         unfinished, self._unfinished = self._unfinished, []
         self._archive.delete(unfinished)
-        names = self._archive.names()
-        if names and names[0].lineage != head.lineage:
+        listing = self._archive.listing()
+        self._check_owner(listing, head)
+        own = [span for span in listing.spans if span.end.cluster == head.cluster]
+        span = max(own, key=lambda span: span.end.last, default=None)
+        position = None
+        try:
+            if span is not None:
+                position = self._end_of(span)
+            elif listing.spans:
+                self._archive.read_entries(listing.spans[-1].end)  # this checks the key
+        except Corruption as error:
+            self._report("backup is damaged", {"reason": str(error)})
+        wishes = self._keeper.wishes
+        self._keeper.admit(listing, head)
+        retention_ms = wishes.retention_ms or listing.settings.retention_ms or _SNAPSHOT_MS
+        self._snapshot_ms = min(retention_ms, _SNAPSHOT_MS)
+        self._listed_ms, self._published_ms = head.unix_ms, 0
+        if span is None or position is None:
+            return None
+        damage = span.gap or self._damage(span, listing)
+        if damage:
+            self._report("backup is damaged", {"reason": damage})
+        position.is_sound = not (damage or wishes.accepts_loss)
+        self._report("backup continues", {"from": time_text(span.end.unix_ms)})
+        return position
+
+    def _check_owner(self, listing: Listing, head: LogReply) -> None:
+        lineage = listing.names[0].lineage if listing.names else listing.writer.lineage
+        if lineage not in (0, head.lineage):
             raise Misuse(
-                f"{self._archive.place} is the backup of cluster {names[0].lineage:016x}, but "
+                f"{self._archive.place} is the backup of cluster {lineage:016x}, but "
                 f"{head.lineage:016x} answers; check the endpoints, or use a new folder",
                 ErrorCode.WRONG_CLUSTER,
             )
-        self._listed_ms, self._published_ms = head.unix_ms, 0
-        spans = spans_of(names)
-        own = [span for span in spans if span.end.cluster == head.cluster]
-        if not spans:
-            return None
-        span = max(own, key=lambda span: span.end.last, default=spans[-1])
-        try:
-            term = self._archive.read_entries(span.end).last_term  # this also checks the key
-        except Corruption as error:
-            self._report("backup has a gap", {"reason": str(error)})
-            return None
-        if not own:
-            self._report("cluster was restored", {"revision": head.revision})
-            return None
-        self._expire(head, names)
-        snapshot = span.snapshots[-1]
-        log_bytes = sum(log.size_bytes for log in span.logs if log.last > snapshot.last)
-        self._report("backup continues", {"from": time_text(span.end.unix_ms)})
-        return _Position(snapshot, span.end, term, log_bytes)
+        own = (name for name in listing.names if name.cluster == head.cluster)
+        furthest = max(own, key=lambda name: name.last, default=None)
+        if furthest is not None and furthest.last > head.applied_index:
+            now = self._client.read_log()  # a second follower may have been faster
+            _check_cluster(now, head.cluster)
+            if furthest.last > now.applied_index:
+                raise self._set_back(furthest)
 
-    def _catch_up(self, position: _Position, index: int, *, is_restorable: bool = True) -> None:
+    def _end_of(self, span: Span) -> _Position:
+        snapshot, end = span.snapshots[-1], self._archive.read_entries(span.end)
+        link = last_link(end.payloads, span.end.first) or end.link
+        log_bytes = sum(log.size_bytes for log in span.logs if log.last > snapshot.last)
+        return _Position(snapshot, span.end, end.last_term, link, log_bytes)
+
+    def _damage(self, span: Span, listing: Listing) -> str:
+        """Read what a restore of the end needs, but nothing twice; describe the first fault."""
+        snapshot, names = span.snapshots[-1], set(listing.names)
+        parts = {name for name in self._sound if name.part(0) == snapshot.part(0)}
+        self._sound &= names
+        try:
+            if snapshot not in self._sound or not parts <= names:
+                self._sound.discard(snapshot)
+                offset = 0
+                for part in self._archive.read_snapshot(snapshot):
+                    self._sound.add(snapshot.part(offset))
+                    offset += len(part)
+                self._sound.add(snapshot)
+            logs = span.logs_after(snapshot, span.end.last)
+            unread = [log for log in logs if log not in self._sound]
+            self._sound.update(log for log, _ in self._archive.read_ahead(unread))
+        except Corruption as error:
+            return str(error)
+        return ""
+
+    def _write(self, name: ObjectName, content: bytes | Entries) -> None:
+        self._archive.write(name, content)
+        self._sound.add(name)
+
+    def _catch_up(self, position: _Position, index: int) -> None:
         """Save the new entries, at least up to `index`."""
         while True:
             reply = self._next_entries(position)
             is_last = position.end.last + len(reply.payloads) >= index
             is_old = abs(reply.unix_ms - self._published_ms) >= _PUBLISH_MS
-            is_due = is_restorable and is_last and is_old
+            is_due = position.is_sound and is_last and is_old
             if reply.payloads or is_due:
                 self._save_entries(position, reply)
-            if is_due or (is_restorable and self._unpublished_bytes >= _PUBLISH_BYTES):
+            if is_due or (position.is_sound and self._unpublished_bytes >= _PUBLISH_BYTES):
                 self._publish(position.end)
             if is_last:
                 return
@@ -156,16 +218,33 @@ class Follower:
         raise _EntriesGone(f"no member has {what} any more")
 
     def _read_log(self, position: _Position, endpoint: str | None = None) -> LogReply:
-        end = position.end
-        reply = self._client.read_log(end.last + 1, endpoint)
+        """Read the entries after the end, and check that they continue the saved ones."""
+        end, link = position.end, position.link
+        first = link.index if link else end.last + 1
+        reply = self._client.read_log(first, endpoint)
         _check_cluster(reply, end.cluster)
+        is_linked = link is not None and bool(reply.payloads)
+        saved, new = reply.payloads[: end.last + 1 - first], reply.payloads[end.last + 1 - first :]
+        if link and saved and (entry_hash(saved[0]) != link.digest or any(saved[1:])):
+            raise self._set_back(end)
+        if link and (new or reply.applied_index == end.last):
+            reply = msgspec.structs.replace(reply, payloads=new, previous_term=0)
+        elif link:  # that entry is gone, or has filled the answer
+            reply = self._client.read_log(end.last + 1, endpoint)
+            _check_cluster(reply, end.cluster)
         if reply.applied_index < end.last or reply.previous_term not in (0, position.term):
-            raise Misuse(
-                f"the cluster's log does not continue {self._archive.place}/{end}, as if its "
-                "disks had been set back; restore this backup, or use a new folder",
-                ErrorCode.WRONG_CLUSTER,
-            )
+            raise self._set_back(end)
+        # Without a link, only a snapshot is certain to have the cluster's data.
+        if not is_linked and any(reply.payloads):
+            position.is_sound = False
         return reply
+
+    def _set_back(self, end: ObjectName) -> Misuse:
+        return Misuse(
+            f"the cluster's log does not continue {self._archive.place}/{end}, as if its "
+            "disks had been set back; restore this backup, or use a new folder",
+            ErrorCode.WRONG_CLUSTER,
+        )
 
     def _save_entries(self, position: _Position, reply: LogReply) -> None:
         end, payloads = position.end, reply.payloads
@@ -178,8 +257,9 @@ class Follower:
         name = ObjectName(
             end.lineage, end.cluster, end.last + 1, last, until_ms, revision, size_bytes, Kind.LOG
         )
-        self._archive.write(name, Entries(term, payloads))
+        self._write(name, Entries(term, payloads, position.link))
         position.end, position.term = name, term
+        position.link = last_link(payloads, name.first) or position.link
         position.log_bytes += size_bytes
         self._unpublished_bytes += size_bytes
         self._stuck_since_ms = None
@@ -187,10 +267,12 @@ class Follower:
     def _is_snapshot_due(self, position: _Position) -> bool:
         age_ms = position.end.unix_ms - position.snapshot.unix_ms
         is_long = position.log_bytes >= max(position.snapshot.size_bytes, _SNAPSHOT_LOG_BYTES)
-        return is_long or age_ms >= min(self._retention_ms, _SNAPSHOT_MS)
+        return is_long or age_ms >= self._snapshot_ms or not position.is_sound
 
     def _save_snapshot(self, head: LogReply, before: _Position | None) -> _Position:
         """Save a snapshot, and between its parts the entries that arrive meanwhile."""
+        if self._link_at(head.applied_index) is None:  # write an entry that changes nothing
+            self._client.txn(success=[DeleteRange(PREFIX)])
         replies = snapshot_parts(self._client)
         first = next(replies)
         now = self._client.read_log()  # its time is after that of all entries in the snapshot
@@ -199,7 +281,9 @@ class Follower:
         name = ObjectName(
             now.lineage, now.cluster, index, index, now.unix_ms, first.revision, 0, Kind.SNAPSHOT
         )
-        position = before or _Position(name, name, first.term)
+        link = before.link if before and before.end.last == index else None
+        link = self._link_at(index) or link
+        position = before or _Position(name, name, first.term, link, is_sound=False)
 
         def saved_chunks() -> Iterator[bytes]:
             offset, part = 0, bytearray()
@@ -208,10 +292,10 @@ class Follower:
                 part += reply.chunk
                 if reply.last or len(part) >= _PART_BYTES:
                     self._unfinished.append(name.part(offset))
-                    self._archive.write(name.part(offset), bytes(part))
+                    self._write(name.part(offset), bytes(part))
                     offset, part = offset + len(part), bytearray()
                     applied = self._client.read_log().applied_index
-                    self._catch_up(position, applied, is_restorable=before is not None)
+                    self._catch_up(position, applied)
 
         try:
             size_bytes = survey(saved_chunks()).size_bytes
@@ -219,12 +303,19 @@ class Follower:
             raise Unavailable(f"the snapshot was interrupted: {error}") from error
         self._unfinished = []  # the next write may succeed although it raises
         snapshot = attrs.evolve(name, size_bytes=size_bytes)
-        self._archive.write(snapshot, Entries(first.term))
+        self._write(snapshot, Entries(first.term, (), link))
         self._report("snapshot saved", {"revision": first.revision, "size_bytes": size_bytes})
         self._stuck_since_ms = None
-        return _Position(
-            snapshot, snapshot if position.end is name else position.end, position.term
-        )
+        end = max(snapshot, position.end, key=lambda each: (each.last, each.unix_ms))
+        return _Position(snapshot, end, position.term, position.link or link)
+
+    def _link_at(self, index: int) -> Link | None:
+        """Return the link to the last entry up to an index, if the leader still has it."""
+        for first in range(index, max(index - _LINK_TRIES, 0), -1):
+            payloads = self._client.read_log(first).payloads[:1]
+            if not payloads or payloads[0]:
+                return last_link(payloads, first)
+        return None
 
     def _publish(self, end: ObjectName) -> None:
         """Tell the members how far the backup has got."""
@@ -234,15 +325,6 @@ class Follower:
             self._client.put(PREFIX + os.fsencode(self._archive.place), value)
         except Unavailable as error:  # a cluster that is full needs its backup all the more
             self._report("backup position not stored", {"reason": str(error)})
-
-    def _expire(self, head: LogReply, names: list[ObjectName]) -> None:
-        # One clock that is far ahead must not empty the backup.
-        now_ms = min(head.unix_ms, unix_ms())
-        try:
-            self._archive.delete(list(expired(names, head.cluster, now_ms - self._retention_ms)))
-            self._archive.delete_drafts(now_ms - _LIST_MS)
-        except Unavailable as error:  # a bucket may forbid deletes
-            self._report("old objects not deleted", {"reason": str(error)})
 
 
 def _check_cluster(reply: LogReply, cluster: int) -> None:

@@ -1,22 +1,26 @@
 """Builds the store of a time or revision from a backup, and verifies whole backups."""
 
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b
 from itertools import zip_longest
+from math import inf
+from pathlib import Path
 
 import attrs
 
-from coord.backup.archive import Archive, Entries
+from coord.backup.archive import Archive, Entries, entry_hash
 from coord.backup.catalog import ObjectName, Span, spans_of, time_text
+from coord.backup.description import Listing
+from coord.backup.scratch import ScratchStore
 from coord.errors import Corruption, ErrorCode, Misuse, NotDone, ProtocolError
 from coord.protocol.codec import decode_batch
 from coord.protocol.frames import Batch
+from coord.protocol.requests import Range, Txn
+from coord.store.blockstream import BlockReader
 from coord.store.machine import Store
-from coord.store.restore import SnapshotLoader
+from coord.store.restart import without_history
 
-_READ_AHEAD = 16  # objects: a day has thousands, and each costs a round trip
-_TIDY_ITEMS = 10_000
+_CHOOSE = "choose one with --cluster"
 
 
 @attrs.frozen
@@ -30,39 +34,54 @@ class Restored:
     """Of the whole backup; a new cluster must start above it."""
     unix_ms: int | None
     """The time of the point, unless it was chosen by revision."""
+    cluster: int
+    """The cluster whose point it is."""
 
 
-def list_spans(archive: Archive, names: list[ObjectName] | None = None) -> list[Span]:
+class _NeedsHistory(Exception):
+    """An entry reads a revision before its snapshot, so its outcome depends on the history."""
+
+
+def list_spans(archive: Archive, listing: Listing | None = None) -> list[Span]:
     """Return what can be restored, ordered by the time at which it ends.
 
-    A caller who has listed the archive already passes the result as `names`.
+    A caller who has listed the archive already passes the result as `listing`.
 
     Raises:
         NotDone: there is no complete snapshot.
     """
-    if spans := spans_of(archive.names() if names is None else names):
+    if spans := (listing or archive.listing()).spans:
         return spans
     raise NotDone(f"{archive.place} has no complete snapshot of `coord backup follow`")
 
 
 def restore(
     archive: Archive,
-    names: list[ObjectName] | None = None,
+    listing: Listing | None = None,
     *,
     revision: int | None = None,
     until_unix_ms: int | None = None,
+    cluster: int | None = None,
+    scratch: Path | None = None,
 ) -> Restored:
     """Build the store at a revision, or with all writes up to a time; by default the newest.
 
-    `names` is as for `list_spans`.
+    `listing` is as for `list_spans`. With `cluster`, only that one's objects count. Most keys go to
+    a temporary file in `scratch`, by default in the folder of the system.
 
     Raises:
         NotDone: the backup does not contain that point; the message says what it contains.
         Corruption: an object that is needed is damaged or missing; the message names it.
         Misuse: the key does not fit, or the point is ambiguous.
     """
-    names = archive.names() if names is None else names
-    spans = list_spans(archive, names)
+    listing = listing or archive.listing()
+    spans = list_spans(archive, listing)
+    if cluster is not None:
+        own = spans_of([name for name in listing.names if name.cluster == cluster])
+        spans = own or [_only([], spans, f"cluster {cluster:016x}")]
+    elif listing.fork and not revision and (until_unix_ms or inf) >= listing.writer.sole_unix_ms:
+        text = f"several clusters have written side by side; {_CHOOSE}:{_lines(spans)}"
+        raise Misuse(text, ErrorCode.INVALID_OPTION)
     if revision is not None:
         found = [each for each in spans if each.start.revision <= revision <= each.last_revision]
         span = _only(found, spans, f"revision {revision}")
@@ -72,45 +91,47 @@ def restore(
         span = _only(found, spans, time_text(until_unix_ms))
         snapshot = max(each for each in span.snapshots if each.unix_ms <= until_unix_ms)
     else:
-        span, snapshot = spans[-1], spans[-1].snapshots[-1]
-        if span.gap:
-            raise Corruption(f"{span.gap}; --revision {span.last_revision} restores up to there")
-    store, lineage = _load(archive, snapshot)
-    store.stop_revision = revision or 0
+        span = _newest(spans, cluster or listing.writer.cluster)
+        snapshot = span.snapshots[-1]
     # No later entry was acknowledged by then, and later objects may be damaged.
     covering = (log for log in span.logs if until_unix_ms and log.unix_ms > until_unix_ms)
     last = next(covering, span.end).last
-    _replay(archive, store, span, range(snapshot.last + 1, last + 1), until_unix_ms)
+    replay = _Replay(archive, snapshot, scratch)
+    store = replay.run(span.logs_after(snapshot, last), last, revision or 0, until_unix_ms)
     if revision not in (None, store.revision):
         raise Corruption(f"the entries after {snapshot} end at revision {store.revision}")
-    highest = max(store.revision, *(name.revision for name in names))
+    highest = max(store.revision, *(name.revision for name in listing.names))
     unix_ms = None if revision else until_unix_ms or span.end.unix_ms
-    return Restored(store, lineage, highest, unix_ms)
+    return Restored(store, replay.lineage, highest, unix_ms, snapshot.cluster)
 
 
-def verify(archive: Archive, spans: Sequence[Span]) -> Iterator[str]:
-    """Yield the faults of a backup: gaps, damage, and entries that contradict the next snapshot.
+def verify(archive: Archive, listing: Listing) -> Iterator[str]:
+    """Yield the faults of a backup: gaps, damage, forks, and entries that contradict a snapshot.
+
+    What an operator has accepted as lost is left out.
 
     Raises:
+        NotDone: there is no complete snapshot.
         Misuse: the key does not fit.
     """
-    for span in spans:
+    for span in list_spans(archive, listing):
         replayed: bytes | None = None
         for snapshot, following in zip_longest(span.snapshots, span.snapshots[1:]):
-            indexes = range(snapshot.last + 1, (following or span.end).last + 1)
+            end = following or span.end
+            if max(snapshot.unix_ms + 1, end.unix_ms) <= listing.settings.accepted_unix_ms:
+                continue
+            logs = span.logs_after(snapshot, end.last)
             try:
-                store, _ = _load(archive, snapshot)
-                if replayed is not None and replayed != keys_hash(store):
+                replay = _Replay(archive, snapshot)
+                if replayed is not None and replayed != keys_hash(replay.store):
                     yield f"{snapshot} differs from the result of the entries before it"
-                _replay(archive, store, span, indexes)
-                replayed = keys_hash(store)
-                store.retire()
-                del store  # before the next one is loaded
+                replayed = keys_hash(replay.run(logs, end.last))
+                replay.store.retire()
+                del replay  # before the next one is loaded
             except Corruption as error:
                 replayed = None
-                yield from dict.fromkeys([str(error), *_damage(archive, _logs(span, indexes))])
-        if span.gap:
-            yield span.gap
+                yield from dict.fromkeys([str(error), *_damage(archive, logs)])
+    yield from listing.faults()
 
 
 def keys_hash(store: Store) -> bytes:
@@ -121,34 +142,32 @@ def keys_hash(store: Store) -> bytes:
     return hasher.digest()
 
 
+def _lines(spans: list[Span]) -> str:
+    return "".join(f"\n  {line}" for span in spans for line in (span, span.gap) if line)
+
+
 def _only(found: list[Span], spans: list[Span], point: str) -> Span:
     if not found:
-        lines = "".join(f"\n  {line}" for span in spans for line in (span, span.gap) if line)
-        raise NotDone(f"the backup does not contain {point}. It has:{lines}")
+        raise NotDone(f"the backup does not contain {point}. It has:{_lines(spans)}")
     if len({span.end.cluster for span in found}) > 1:
-        lines = "".join(f"\n  {span}" for span in found)
-        text = f"{point} is in several clusters; choose a time or revision of only one:{lines}"
+        text = f"{point} is in several clusters; {_CHOOSE}:{_lines(found)}"
         raise Misuse(text, ErrorCode.INVALID_OPTION)
-    return found[-1]
+    if len(found) > 1:
+        text = f"{point} is on both sides of a gap; choose a point of only one:{_lines(found)}"
+        raise Misuse(text, ErrorCode.INVALID_OPTION)
+    return found[0]
 
 
-def _load(archive: Archive, snapshot: ObjectName) -> tuple[Store, Callable[[str], int]]:
-    loader = SnapshotLoader()
-    try:
-        for part in archive.read_snapshot(snapshot):
-            loader.feed(part)
-        return loader.finish(), loader.lineage
-    except ProtocolError as error:
-        raise Corruption(f"{archive.place}/{snapshot}: {error}") from error
-
-
-def _logs(span: Span, indexes: range) -> list[ObjectName]:
-    """Return the objects with these entries, and the empty ones beside them."""
-    return [
-        log
-        for log in span.logs
-        if max(log.first, log.last) >= indexes.start and min(log.first, log.last) < indexes.stop
-    ]
+def _newest(spans: list[Span], cluster: int) -> Span:
+    own = [span for span in spans if span.end.cluster == cluster]
+    if not own:
+        raise Corruption(
+            f"the snapshot of cluster {cluster:016x}, which writes this backup, is missing. For an "
+            f"earlier cluster, {_CHOOSE}:{_lines(spans)}"
+        )
+    if own[-1].gap:
+        raise Corruption(f"{own[-1].gap}; --revision {own[-1].last_revision} restores up to there")
+    return own[-1]
 
 
 def _damage(archive: Archive, logs: list[ObjectName]) -> Iterator[str]:
@@ -159,34 +178,88 @@ def _damage(archive: Archive, logs: list[ObjectName]) -> Iterator[str]:
             yield str(error)
 
 
-def _replay(
-    archive: Archive, store: Store, span: Span, indexes: range, until_unix_ms: int | None = None
-) -> None:
-    """Apply these entries, but none beyond the time or the store's `stop_revision`."""
-    if store.revision == store.stop_revision:
-        return
-    for log, entries in _read_ahead(archive, _logs(span, indexes)):
-        for index, payload in enumerate(entries.payloads, log.first):
-            if not payload or index <= store.applied_index or index not in indexes:
-                continue
-            batch = _decode(log, payload)
-            if until_unix_ms is not None and _is_later(batch, log, until_unix_ms):
-                return
-            store.apply(index, batch)
-            if store.revision == store.stop_revision:
-                return
-        is_at_end = store.applied_index <= log.last < indexes.stop
-        if is_at_end and log.revision not in (0, store.revision):
-            raise Corruption(f"{log} leads to revision {store.revision}, not {log.revision}")
-        while store.tidy(_TIDY_ITEMS):
-            pass
+class _Replay:
+    """A snapshot, to which the entries after it are applied."""
+
+    def __init__(self, archive: Archive, snapshot: ObjectName, scratch: Path | None = None) -> None:
+        self._archive, self._snapshot, self._folder = archive, snapshot, scratch
+        reader = BlockReader()
+        self.lineage = reader.lineage
+        # Keys of the history would all stay in memory, and hardly any entry needs it.
+        self._load(without_history(archive.read_snapshot(snapshot), reader))
+        self._read_from = snapshot.revision
+
+    def _load(self, pieces: Iterable[bytes]) -> None:
+        try:
+            self._scratch = ScratchStore(pieces, self._folder)
+        except ProtocolError as error:
+            raise Corruption(f"{self._archive.place}/{self._snapshot}: {error}") from error
+        self.store = self._scratch.store
+
+    def run(
+        self, logs: list[ObjectName], last: int, revision: int = 0, until_unix_ms: int | None = None
+    ) -> Store:
+        """Apply the entries up to index `last`, but none beyond the revision or the time."""
+        try:
+            self._apply(logs, last, revision, until_unix_ms)
+        except _NeedsHistory:
+            self.store.retire()
+            self._load(self._archive.read_snapshot(self._snapshot))
+            self._read_from = 0
+            self._apply(logs, last, revision, until_unix_ms)
+        return self.store
+
+    def _apply(self, logs: list[ObjectName], last: int, revision: int, until: int | None) -> None:
+        store, chain = self.store, _Chain(self._archive.read_entries(self._snapshot))
+        store.stop_revision = revision
+        if store.revision == revision:
+            return
+        for log, entries in self._archive.read_ahead(logs):
+            chain.add(log, entries)
+            for index, payload in enumerate(entries.payloads, log.first):
+                is_new = max(store.applied_index, self._snapshot.last) < index <= last
+                if not (payload and is_new):
+                    continue
+                batch = _decode(log, payload)
+                if until is not None and _is_later(batch, log, until):
+                    return
+                if any(_reads_before(frame.ops, self._read_from) for frame in batch.frames):
+                    raise _NeedsHistory
+                store.apply(index, batch)
+                if store.revision == revision:
+                    return
+            is_at_end = store.applied_index <= log.last <= last
+            if is_at_end and log.revision not in (0, store.revision):
+                raise Corruption(f"{log} leads to revision {store.revision}, not {log.revision}")
+            self._scratch.make_room()
 
 
-def _read_ahead(archive: Archive, logs: list[ObjectName]) -> Iterator[tuple[ObjectName, Entries]]:
-    with ThreadPoolExecutor(_READ_AHEAD) as pool:
-        for at in range(0, len(logs), _READ_AHEAD):
-            some = logs[at : at + _READ_AHEAD]
-            yield from zip(some, pool.map(archive.read_entries, some), strict=True)
+class _Chain:
+    """Checks that objects, in the order of their first entries, are of one history."""
+
+    def __init__(self, snapshot: Entries) -> None:
+        self._hashes = {snapshot.link.index: snapshot.link.digest} if snapshot.link else {}
+
+    def add(self, log: ObjectName, entries: Entries) -> None:
+        """Raise Corruption if an entry, or the one before them, differs in another object."""
+        numbered = enumerate(entries.payloads, log.first)
+        own = {index: entry_hash(payload) for index, payload in numbered if payload}
+        if entries.link:
+            own[entries.link.index] = entries.link.digest
+        for index, digest in own.items():
+            if self._hashes.setdefault(index, digest) != digest:
+                raise Corruption(f"{log} is of another history: its entry {index} differs")
+        oldest = min(own, default=0)
+        self._hashes = {index: each for index, each in self._hashes.items() if index >= oldest}
+
+
+def _reads_before(ops: Iterable[object], revision: int) -> bool:
+    return any(
+        _reads_before((*op.success, *op.failure), revision)
+        if type(op) is Txn
+        else type(op) is Range and 0 < op.revision < revision
+        for op in ops
+    )
 
 
 def _decode(log: ObjectName, payload: bytes) -> Batch:

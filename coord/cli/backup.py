@@ -9,8 +9,11 @@ import click
 
 import coord
 from coord.backup import replay
-from coord.backup.catalog import Span, time_text
+from coord.backup.catalog import time_text
+from coord.backup.check import check, check_and_publish
+from coord.backup.description import Listing
 from coord.backup.follower import Follower
+from coord.backup.keeper import Wishes
 from coord.backup.prefix_copy import copy_prefix
 from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.backup_source import (
@@ -20,13 +23,14 @@ from coord.cli.backup_source import (
     point_text,
     restore_point,
 )
-from coord.cli.connection import with_client
+from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Corruption, MaybeDone, Unavailable
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
 
 _RETRY_MS = 1_000
+_DAY_MS = 86_400_000
 _RETENTION_MS_MIN = 600_000
 
 
@@ -51,18 +55,29 @@ def backup() -> None:
     help="Time between two copies of the new writes.",
 )  # fmt: skip
 @click.option(
-    "--retention", "retention_ms", type=SECONDS, default="7d", show_default=True,
-    help="How far back a restore must be possible, with a unit. Older objects are deleted.",
+    "--retention", "retention_ms", type=SECONDS,
+    help="How far back a restore must be possible, with a unit. Older objects are deleted. The "
+    "backup remembers it. Default: what it has, and 7d for a new one.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="Exit when everything written so far is saved.")
+@click.option(
+    "--take-over", is_flag=True,
+    help="Make this cluster the writer of the backup, although another one has written to it too.",
+)  # fmt: skip
+@click.option(
+    "--accept-loss", is_flag=True,
+    help="Save a new snapshot, and let `verify` pass over the gaps and the damage before it.",
+)  # fmt: skip
 @key_option
 @with_client
 def follow(
     client: coord.Client,
     place: str,
     interval_ms: int,
-    retention_ms: int,
+    retention_ms: int | None,
     once: bool,
+    take_over: bool,
+    accept_loss: bool,
     encryption_key_file: Path | None,
 ) -> None:
     """Save a snapshot and then every write to PLACE, until stopped.
@@ -74,15 +89,18 @@ def follow(
     Example:
         coord backup follow backups --retention 14d --once
     """
-    if retention_ms < _RETENTION_MS_MIN:  # "30" was hardly meant as seconds
+    # "30" was hardly meant as seconds.
+    if retention_ms is not None and retention_ms < _RETENTION_MS_MIN:
         raise click.UsageError("--retention: at least 10m; write days as in 30d")
     archive = open_archive(place, encryption_key_file, may_be_new=True)
     archive.set_up()
     report = report_to(make_log("backup", "info", "console"), SystemClock())
     click.get_current_context().call_on_close(echo.finish)
-    follower = Follower(client, archive, retention_ms, report)
+    follower = Follower(client, archive, Wishes(retention_ms, take_over, accept_loss), report)
     if once:
         click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {archive.place}")
+        if follower.fork:
+            raise Corruption(f"{archive.place} has a second writer: {follower.fork}")
         return
     while True:
         try:
@@ -97,7 +115,7 @@ def follow(
 @click.argument("place")
 @write_out()
 def status(place: str, form: Format) -> None:
-    """Print the times and revisions that PLACE covers, and its gaps.
+    """Print the times and revisions that PLACE covers, its retention, its writer and its gaps.
 
     Only the names of the objects are read, so neither a cluster nor the key is needed.
 
@@ -105,44 +123,68 @@ def status(place: str, form: Format) -> None:
     Example:
         coord backup status backups -w table
     """
-    spans = replay.list_spans(open_archive(place, None))
-    _print_spans(spans, [span.gap for span in spans if span.gap], form)
+    archive = open_archive(place, None)
+    replay.list_spans(archive, listing := archive.listing())
+    _print_spans(listing, list(listing.faults()), form)
 
 
 @backup.command(name="verify")
 @click.argument("place")
 @point_options
+@click.option(
+    "--publish", is_flag=True,
+    help="Also check that the backup reaches as far as the cluster was told, and store the result "
+    "there, for its metrics.",
+)  # fmt: skip
 @write_out()
+@cluster_options
 def verify(
     place: str,
     until: str | None,
     revision: int | None,
+    cluster: int | None,
     encryption_key_file: Path | None,
+    publish: bool,
     form: Format,
+    endpoints: str | None,
+    timeout_ms: int,
 ) -> None:
-    """Replay PLACE in memory, and name every gap and damaged object.
+    """Replay PLACE, and name every gap, damaged object and second writer.
 
     The exit code is 1 if there is any. With --until or --revision, only that point is checked, and
-    the hash of its keys is printed.
+    the hash of its keys is printed. Only --publish needs the cluster.
 
     \b
     Example:
         coord backup verify backups
     """
     archive = open_archive(place, encryption_key_file)
-    if until is not None or revision is not None:
-        point = restore_point(archive, until, revision)
+    if (until, revision, cluster) != (None, None, None):
+        if publish:
+            raise click.UsageError("--publish is for the whole backup; give no point")
+        point = restore_point(archive, until, revision, cluster)
         store, digest = point.store, replay.keys_hash(point.store).hex()
         fields = {"revision": store.revision, "totalKey": store.key_count, "hash": digest}
         _print(fields, f"{point_text(point)}: {store.key_count} keys, hash {digest}", form)
         return
-    spans = replay.list_spans(archive)
-    faults = list(dict.fromkeys(replay.verify(archive, spans)))
-    _print_spans(spans, faults, form)
+    if publish:
+        connector = click.get_current_context().find_object(Connector) or Connector()
+        with connector.connect(endpoints, timeout_ms) as client:
+            listing, faults = check_and_publish(archive, client)
+    else:
+        listing, faults = check(archive)
+    _print_spans(listing, faults, form)
     if faults:
-        raise Corruption(f"{archive.place} cannot be restored to every point")
+        raise Corruption(
+            f"{archive.place} cannot be restored to every point. Put lost objects back, "
+            "or go on without them: `coord backup follow PLACE --once --accept-loss`"
+            if faults != [listing.fork]
+            else f"{archive.place} has a second writer"
+        )
     if form is not Format.JSON:
-        click.echo("verified: no gap and no damage")
+        accepted_ms = listing.settings.accepted_unix_ms
+        since = f" since {time_text(accepted_ms)}" if accepted_ms else ""
+        click.echo(f"verified: no gap and no damage{since}")
 
 
 @backup.command(name="copy")
@@ -167,6 +209,7 @@ def copy(
     prefix: bytes,
     until: str | None,
     revision: int | None,
+    cluster: int | None,
     encryption_key_file: Path | None,
     overwrite: bool,
     rewind: bool,
@@ -186,16 +229,16 @@ def copy(
     if rewind and until is None and revision is None:
         raise click.UsageError("--rewind needs --until or --revision")
     archive = open_archive(place, encryption_key_file)
-    names = archive.names()
-    clusters = {span.end.cluster for span in replay.list_spans(archive, names)}
+    listing = archive.listing()
+    clusters = {span.end.cluster for span in replay.list_spans(archive, listing)}
     is_known = client.status().cluster in clusters
     if not (is_known or other_cluster):
         raise click.UsageError(
             f"{archive.place} is not a backup of this cluster; check the endpoints, or confirm "
             "with --other-cluster"
         )
-    point = restore_point(archive, until, revision, names)
-    snapshot = point.store.snapshot()
+    point = restore_point(archive, until, revision, cluster, listing)
+    snapshot = point.store.snapshot(has_history=False)
     copied = copy_prefix(
         snapshot,
         client,
@@ -230,7 +273,8 @@ def _print(fields: Mapping[str, object], text: str, form: Format) -> None:
         click.echo(text)
 
 
-def _print_spans(spans: Sequence[Span], faults: Sequence[str], form: Format) -> None:
+def _print_spans(listing: Listing, faults: Sequence[str], form: Format) -> None:
+    spans, writer, retention_ms = listing.spans, listing.writer, listing.settings.retention_ms
     rows = [
         {
             "from": time_text(span.start.unix_ms),
@@ -238,16 +282,22 @@ def _print_spans(spans: Sequence[Span], faults: Sequence[str], form: Format) -> 
             "firstRevision": span.start.revision,
             "lastRevision": span.last_revision,
             "snapshots": len(span.snapshots),
+            "cluster": f"{span.end.cluster:016x}",
         }
         for span in spans
     ]
+    parent = f"{writer.parent:016x}" if writer.parent else None
     if form is Format.JSON:
-        print_json({"spans": rows, "faults": faults})
+        about = {"writer": f"{writer.cluster:016x}", "parent": parent}
+        print_json({"spans": rows, "faults": faults, "retentionMs": retention_ms or None, **about})
         return
     if form is Format.TABLE:
-        columns = ("from", "until", "first revision", "last revision", "snapshots")
+        columns = ("from", "until", "first revision", "last revision", "snapshots", "cluster")
         print_table(columns, (row.values() for row in rows))
     else:
         click.echo("\n".join(map(str, spans)))
+    kept = f"retention {retention_ms / _DAY_MS:g}d" if retention_ms else "no recorded retention"
+    after = f", after {parent}" if parent else ""
+    click.echo(f"{kept}; written by cluster {writer.cluster:016x}{after}")
     for fault in faults:
         click.echo(fault)

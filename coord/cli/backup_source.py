@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from coord.backup.catalog import EPOCH, ObjectName, parse_name, time_text
+from coord.backup.catalog import EPOCH, parse_name, time_text
 from coord.cli.jobs.moments import moment
 from coord.process.text_files import decode_text
 
 if TYPE_CHECKING:
     from coord.backup.archive import Archive
+    from coord.backup.description import Listing
     from coord.backup.replay import Restored
 
 R = TypeVar("R")
@@ -40,7 +41,7 @@ class PathOrUrl(click.Path):
 
 
 def point_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Add the options that are passed as `until`, `revision` and `encryption_key_file`."""
+    """Add the options passed as `until`, `revision`, `cluster` and `encryption_key_file`."""
     until = click.option(
         "--until",
         metavar="TIME",
@@ -52,7 +53,20 @@ def point_options(command: Callable[..., R]) -> Callable[..., R]:
         type=click.IntRange(1, 2**63 - 1),
         help="Take a continuous backup as of this revision.",
     )
-    return until(revision(key_option(command)))
+    cluster = click.option(
+        "--cluster",
+        metavar="ID",
+        callback=_cluster_id,
+        help="If several clusters have written a continuous backup: the one to take, as "
+        "`coord backup status` prints it.",
+    )
+    return until(revision(cluster(key_option(command))))
+
+
+def _cluster_id(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+    if text is not None and not re.fullmatch("[0-9a-fA-F]{1,16}", text.strip()):
+        raise click.BadParameter("16 hexadecimal digits, as `coord backup status` prints them")
+    return None if text is None else int(text, 16)
 
 
 def is_continuous(place: str) -> bool:
@@ -81,19 +95,22 @@ def restore_point(
     archive: "Archive",
     until: str | None,
     revision: int | None,
-    names: list[ObjectName] | None = None,
+    cluster: int | None,
+    listing: "Listing | None" = None,
+    scratch: Path | None = None,
 ) -> "Restored":
     """Build the store that `point_options` choose; see coord.backup.replay.restore."""
     from coord.backup.replay import restore
 
     if until is None:
-        return restore(archive, names, revision=revision)
+        return restore(archive, listing, revision=revision, cluster=cluster, scratch=scratch)
     if revision is not None:
         raise click.UsageError("give --until or --revision, not both")
     since_epoch = _time_of(until) - EPOCH
     if not 0 <= since_epoch.days < _DAYS_MAX:
         raise click.UsageError(f"--until {until!r}: too far from now")
-    return restore(archive, names, until_unix_ms=since_epoch // timedelta(milliseconds=1))
+    unix_ms = since_epoch // timedelta(milliseconds=1)
+    return restore(archive, listing, until_unix_ms=unix_ms, cluster=cluster, scratch=scratch)
 
 
 def _time_of(until: str) -> datetime:
@@ -113,4 +130,4 @@ def _time_of(until: str) -> datetime:
 def point_text(point: "Restored") -> str:
     """Describe the chosen point."""
     when = "" if point.unix_ms is None else f" ({time_text(point.unix_ms)})"
-    return f"revision {point.store.revision}{when}"
+    return f"revision {point.store.revision}{when} of cluster {point.cluster:016x}"

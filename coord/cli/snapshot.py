@@ -172,6 +172,7 @@ def restore(
     new_root_password_file: str | None,
     until: str | None,
     revision: int | None,
+    cluster: int | None,
     encryption_key_file: Path | None,
 ) -> None:
     """Create the data folder of one member of a new cluster from FILE.
@@ -210,20 +211,22 @@ def restore(
     config = _config(name, data_dir, members, cluster_token)
     file, offline = Path(source), None
     pieces: Iterator[bytes]
+    # Beside the data: a container may have no other place to write.
+    scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
     if is_continuous(source):
         if bump_revision:
             raise click.UsageError("--bump-revision could repeat revisions of a continuous backup")
         archive = open_archive(source, encryption_key_file)
-        point = restore_point(archive, until, revision)
+        point = restore_point(archive, until, revision, cluster, scratch=scratch)
         click.echo(f"restoring {point_text(point)}")
-        pieces, index = point.store.snapshot(), int(point.store.applied_index)
+        pieces, index = point.store.snapshot(has_history=False), int(point.store.applied_index)
         revision = point.highest_revision
         lineage = point.lineage(cluster_token)
-    elif until is not None or revision is not None:
-        raise click.UsageError("--until and --revision need a backup of `coord backup follow`")
+    elif (until, revision, cluster) != (None, None, None):
+        raise click.UsageError(
+            "--cluster, --until and --revision need a backup of `coord backup follow`"
+        )
     elif not file.is_dir():
-        # Beside the data: a container may have no other place to write.
-        scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
         backup = click.get_current_context().with_resource(open_backup(file, scratch))
         found = _survey(file, pieces_of(backup), cluster_token)
         pieces, revision, index = pieces_of(backup), found.revision, found.applied_index

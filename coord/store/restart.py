@@ -34,6 +34,7 @@ from coord.store.blockstream import BlockReader, BlockWriter
 # More revisions than a cluster creates between a backup and its restore.
 REVISION_BUMP = 1_000_000_000
 _REVISIONS_PER_MS = 1_000
+_EARLIEST_UNIX_MS = 10**12  # in 2001
 _FIRST_KEY = b"\0"
 
 
@@ -107,6 +108,40 @@ def start_revision(saved: int, unix_ms: int) -> int:
     return by_clock if by_clock > saved else saved + REVISION_BUMP
 
 
+def restored_unix_ms(revision: int, now_unix_ms: int) -> int:
+    """Return when a cluster at this revision was restored; the present if that does not tell."""
+    is_by_clock = revision >= clock_revision(_EARLIEST_UNIX_MS)
+    return min(revision // _REVISIONS_PER_MS, now_unix_ms) if is_by_clock else now_unix_ms
+
+
+def without_history(pieces: Iterable[bytes], reader: BlockReader) -> Iterator[bytes]:
+    """Convert a plain snapshot, as if all its history were compacted; `reader` is a new one.
+
+    Raises:
+        ProtocolError: it is damaged.
+    """
+    writer, unused, revision = BlockWriter(), _FIRST_KEY, 0
+    for block in (block for piece in pieces for block in reader.feed(piece)):
+        if type(block) is Head and block.revision > 1:
+            revision = block.revision
+            yield writer.encode(replace(block, compact_revision=revision))
+        elif not isinstance(block, UndoRows | End):
+            unused = _unused_after(block, unused)
+            yield writer.encode(block)
+    reader.finish()
+    if revision:
+        yield writer.encode(UndoRows([nothing_deleted(unused)]))
+    yield writer.encode(writer.end())
+
+
+def _unused_after(block: Block, unused: bytes) -> bytes:
+    # Keys are sorted, so the next candidate directly follows a name in use.
+    for kv in block.rows if type(block) is KeyRows else ():
+        if kv.key == unused:
+            unused += b"\0"
+    return unused
+
+
 def renumbered(pieces: Iterable[bytes], revision: int, index: int) -> Iterator[bytes]:
     """Give a snapshot from restarted() another log index, and a revision above all its keys'.
 
@@ -151,10 +186,7 @@ def restarted(
                 if not values.keys().isdisjoint(kv.key for kv in block.rows):
                     rows = [replace(kv, value=values.pop(kv.key, kv.value)) for kv in block.rows]
                     block = KeyRows(rows)
-                for kv in block.rows:
-                    # Keys are sorted, so the next candidate directly follows a name in use.
-                    if kv.key == unused:
-                        unused += b"\0"
+                unused = _unused_after(block, unused)
             yield from (writer.encode(kept) for kept in _kept(block, bump))
     reader.finish()
     if values:

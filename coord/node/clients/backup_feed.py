@@ -3,8 +3,9 @@
 While the backups keep up, entries come from the log in memory.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from sys import maxsize
+from typing import TypeVar
 
 import msgspec
 
@@ -12,7 +13,7 @@ from coord.node.membership.host_stats import HostStats
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
 from coord.protocol import limits
-from coord.protocol.backup_position import PREFIX, BackupPosition
+from coord.protocol.backup_position import CHECK_SUFFIX, PREFIX, BackupCheck, BackupPosition
 from coord.protocol.requests import LogReply, Range, RangeReply, ReadLog
 from coord.raft.core import RaftCore
 from coord.raft.messages import Entry, EntryKind
@@ -20,6 +21,8 @@ from coord.wal.spool import Spool
 
 _POSITIONS = Range(PREFIX, PREFIX[:-1] + b"0", limit=100)
 _GRACE_MS = 24 * 3_600_000  # the mistake to be undone may have deleted the positions too
+
+T = TypeVar("T")
 
 
 class BackupFeed:
@@ -71,7 +74,12 @@ class BackupFeed:
         """Read the positions of the backups, and free what all of them have saved."""
         if self._applier.is_vacated:
             return
-        positions = list(self._positions())
+        by_key = self._stored(BackupPosition)
+        positions, checks = by_key.values(), self._stored(BackupCheck) if by_key else {}
+        # The check of a backup that was given up no longer counts.
+        self._host_stats.backup_checks = tuple(
+            filter(None, [checks.get(key + CHECK_SUFFIX) for key in by_key])
+        )
         self._host_stats.backup_unix_ms = min((each.unix_ms for each in positions), default=0)
         # A restore brings along the positions in the log of the old cluster.
         own = [each.index for each in positions if each.cluster == self._settings.cluster]
@@ -95,10 +103,12 @@ class BackupFeed:
                 return
             spool.add(self._core.entries(first, last, limits.LOG_READ_BYTES))
 
-    def _positions(self) -> Iterator[BackupPosition]:
-        reply = self._applier.store.read(_POSITIONS)
+    def _stored(self, kind: type[T]) -> dict[bytes, T]:
+        """Return the values of one kind by their keys."""
+        reply, found = self._applier.store.read(_POSITIONS), {}
         for kv in reply.kvs if isinstance(reply, RangeReply) else ():
             try:
-                yield msgspec.json.decode(kv.value, type=BackupPosition)
+                found[kv.key] = msgspec.json.decode(kv.value, type=kind)
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-                continue  # the key of some other program
+                continue  # the other kind, or the key of some other program
+        return found

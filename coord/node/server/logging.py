@@ -21,6 +21,8 @@ _WARNINGS = frozenset({
     "troubles", "disk is slow", "space alarm", "snapshot not saved", "log repaired",
     "member has ended", "member not reached", "backup spool failed", "backup interrupted",
     "backup has a gap", "backup position not stored", "old objects not deleted",
+    "snapshot does not fit", "backup is damaged", "backup has a second writer",
+    "retention shortened", "retention is not recorded",
 })  # fmt: skip
 
 

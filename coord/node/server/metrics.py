@@ -79,6 +79,16 @@ def _backup_s(it: Watched) -> dict[str, float]:
     return {"continuous": unix_ms / 1000} if unix_ms else {}
 
 
+def _backup_check_s(it: Watched) -> dict[str, float]:
+    times = [each.checked_unix_ms for each in it.parts.vitals.backup_checks]
+    return {"continuous": min(times) / 1000} if times else {}
+
+
+def _backup_faults(it: Watched) -> dict[str, float]:
+    checks = it.parts.vitals.backup_checks
+    return {"continuous": sum(each.faults for each in checks)} if checks else {}
+
+
 def _log_bytes(it: Watched) -> int:
     return sum(file.st_size for file in _files(it.data_dir, segment_number))
 
@@ -150,6 +160,20 @@ METRICS: tuple[Metric[Watched], ...] = (
         GAUGE,
         "Up to when the slowest continuous backup has saved all writes.",
         _backup_s,
+        labels=("kind",),
+    ),
+    Metric(
+        "coord_backup_check_timestamp_seconds",
+        GAUGE,
+        "When `coord backup verify --publish` has last run; the oldest of several backups.",
+        _backup_check_s,
+        labels=("kind",),
+    ),
+    Metric(
+        "coord_backup_check_faults",
+        GAUGE,
+        "The gaps, damaged objects and second writers that it has found.",
+        _backup_faults,
         labels=("kind",),
     ),
     Metric(

@@ -11,10 +11,11 @@ from unittest.mock import patch
 import pytest
 from click.testing import CliRunner
 
-from coord.backup import follower, replay
+from coord.backup import follower, replay, scratch
 from coord.backup.archive import Archive, Entries
 from coord.backup.catalog import Kind, time_text
 from coord.backup.follower import Follower
+from coord.backup.keeper import Wishes
 from coord.cli.connection import Connector
 from coord.cli.main import main
 from coord.client import ops
@@ -41,7 +42,7 @@ class Cluster:
 
     def __init__(self, **settings):
         self.lone = lone_node.LoneNode(**settings)
-        self.unix_ms = START_MS
+        self.unix_ms, self.events = START_MS, []
         self.lone.node.parts.vitals.unix_ms = lambda: self.unix_ms
         self.store = self.lone.node.parts.applying.store
 
@@ -81,8 +82,11 @@ class Cluster:
     def snapshot_part(self, snapshot, part, endpoint):
         return self.read(op.SnapshotNext(snapshot, part))
 
-    def follower(self: Any, archive, retention_ms=7 * DAY_MS):
-        return Follower(self, archive, retention_ms, lambda event, fields: None)
+    def report(self, event, _fields):
+        self.events.append(event)
+
+    def follower(self: Any, archive, retention_ms=None, **wishes):
+        return Follower(self, archive, Wishes(retention_ms, **wishes), self.report)
 
     def command(self: Any, *args):
         return CliRunner().invoke(main, list(map(str, args)), obj=Connector(lambda *_: self))
@@ -99,7 +103,7 @@ def checked(reply):
 
 
 def faults(archive):
-    return list(replay.verify(archive, replay.list_spans(archive)))
+    return list(replay.verify(archive, archive.listing()))
 
 
 def objects(archive, kind):
@@ -247,6 +251,10 @@ def test_verify_compares_the_entries_with_the_next_snapshot(cluster, archive):
     name = objects(archive, Kind.LOG)[1]
     (payload,) = archive.read_entries(name).payloads
     archive.write(name, Entries(1, (payload.replace(b"secret", b"public"),)))
+    with pytest.raises(Corruption, match="is of another history"):
+        replay.restore(archive, revision=objects(archive, Kind.LOG)[2].revision)
+    for name in objects(archive, Kind.LOG):  # as 0.4.0 wrote them, without links
+        archive.write(name, Entries(1, archive.read_entries(name).payloads))
     (fault,) = faults(archive)
     assert "differs from the result" in fault
 
@@ -290,19 +298,125 @@ def test_another_cluster_or_one_that_was_set_back_is_refused(cluster, archive):
     assert set(archive.names()) == before
 
 
-def test_a_restored_cluster_is_never_mistaken_for_the_old_one(cluster, archive, monkeypatch):
+def restored_copy(monkeypatch, unix_ms):
     lineage = lone_node.CLUSTER
-    monkeypatch.setattr(lone_node, "CLUSTER", lineage + 1)
-    copy = Cluster(lineage=lineage)
-    copy.unix_ms = START_MS + 3000
-    copy.follower(archive).step()
+    with monkeypatch.context() as patched:
+        patched.setattr(lone_node, "CLUSTER", lineage + 1)
+        copy = Cluster(lineage=lineage)
+    copy.unix_ms = unix_ms
+    return copy
+
+
+def test_a_restored_cluster_is_never_mistaken_for_the_old_one(cluster, archive, monkeypatch):
+    copy = restored_copy(monkeypatch, START_MS + 3000)
+    with pytest.raises(Misuse, match="--take-over"):
+        copy.follower(archive).step()
+    copy.follower(archive, takes_over=True).step()
     with pytest.raises(Misuse, match="several clusters"):
         replay.restore(archive, until_unix_ms=START_MS + 3000)
     copy.unix_ms += 60_000
     copy.follower(archive).step()
-    archive.delete(objects(archive, Kind.SNAPSHOT)[1:])
-    with pytest.raises(Corruption, match=r"the snapshot before \S+ is missing"):
+    assert (replay.restore(archive).cluster, archive.listing().writer.parent) == (78, 77)
+    archive.delete([name for name in objects(archive, Kind.SNAPSHOT) if name.cluster == 78])
+    with pytest.raises(Corruption, match="which writes this backup, is missing"):
         replay.restore(archive)
+
+
+def test_a_second_writer_is_reported_until_one_takes_over(cluster, archive, monkeypatch):
+    once = ("backup", "follow", archive.place, "--once")
+    drill = restored_copy(monkeypatch, cluster.unix_ms + 1000)
+    assert drill.command(*once).exit_code == 0
+    cluster.unix_ms += 60_000
+    cluster.put(b"order", b"paid")
+    assert "has a second writer" in cluster.command(*once).stderr
+    assert cluster.command("backup", "verify", archive.place).exit_code == 1
+    with pytest.raises(Misuse, match="--cluster"):
+        replay.restore(archive)
+    assert replay.restore(archive, cluster=77).store.current(b"order")
+    assert cluster.command(*once, "--take-over").exit_code == 0
+    assert (faults(archive), replay.restore(archive).cluster) == ([], 77)
+
+
+def test_a_folder_that_was_set_back_is_refused_although_its_log_is_longer(cluster, archive):
+    other = Cluster()
+    for _ in range(20):
+        other.put(b"other")
+    with pytest.raises(Misuse, match="set back"):
+        other.follower(archive).step()
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("kind", Kind)
+def test_saved_means_restorable_and_a_loss_is_reported_until_it_is_accepted(
+    cluster, archive, kind, is_deleted
+):
+    file = Path(archive.place, str(objects(archive, kind)[0]))
+    file.unlink() if is_deleted else file.write_bytes(b"")
+    cluster.put(b"key/last")
+    once, verify = (
+        ("backup", "follow", archive.place, "--once"),
+        ("backup", "verify", archive.place),
+    )
+    assert cluster.command(*once).exit_code == 0
+    assert replay.restore(archive).store.current(b"key/last")
+    is_fetched_again = is_deleted and kind is Kind.LOG
+    assert ("--accept-loss" in cluster.command(*verify).stderr) != is_fetched_again
+    assert cluster.command(*once, "--accept-loss").exit_code == 0
+    assert cluster.command(*verify).exit_code == 0
+
+
+def test_a_published_check_finds_a_missing_end_and_reaches_the_metrics(cluster, archive):
+    def checked_faults():
+        code = cluster.command("backup", "verify", archive.place, "--publish").exit_code
+        cluster.lone.pass_ms(1100)
+        return code, [each.faults for each in cluster.lone.node.parts.vitals.backup_checks]
+
+    cluster.follower(archive).step()
+    assert checked_faults() == (0, [0])
+    archive.delete(objects(archive, Kind.LOG)[-2:])
+    assert checked_faults() == (1, [1])
+    cluster.follower(archive).step()
+    assert checked_faults() == (0, [0])
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_only_an_explicit_option_shortens_the_retention(cluster, archive, is_recorded):
+    for _ in range(3):
+        cluster.follower(archive, 30 * DAY_MS).step()
+        cluster.unix_ms += 9 * DAY_MS
+    if not is_recorded:  # as after 0.4.0
+        archive.delete_records(archive.listing().stored)
+    before = set(archive.names())
+    cluster.follower(archive).step()
+    assert before <= set(archive.names())
+    assert ("retention is not recorded" in cluster.events) != is_recorded
+    cluster.follower(archive, DAY_MS).step()
+    assert "deleting expired objects" in cluster.events
+    cluster.follower(archive, 60 * DAY_MS).step()
+    assert (len(objects(archive, Kind.SNAPSHOT)), faults(archive)) == (2, [])
+
+
+def test_a_replay_keeps_its_keys_on_disk(archive, monkeypatch):
+    monkeypatch.setattr(scratch, "SPILL_BYTES", 100_000)
+    monkeypatch.setattr(limits, "LOG_READ_BYTES", 50_000)
+    cluster, luck = Cluster(), random.Random(1)
+    for number in range(100):
+        keys = luck.sample(range(2000), 10)
+        cluster.txn([op.Put(b"%04d" % key, luck.randbytes(4000)) for key in keys])
+        if number in (10, 99):
+            cluster.follower(archive).step()
+    store = replay.restore(archive).store
+    assert store.footprint.memory_bytes * 4 < store.footprint.live_bytes
+    assert cluster.is_restored(archive, store.revision)
+
+
+def test_a_write_that_reads_the_history_of_the_snapshot_is_replayed(archive):
+    cluster = Cluster()
+    for _ in range(3):
+        cluster.put(b"key")
+    cluster.follower(archive).step()
+    cluster.txn([op.Range(b"key", revision=2), op.Put(b"seen")])
+    assert cluster.is_restored(archive, cluster.follower(archive).step().revision)
 
 
 def test_copy_brings_back_what_is_missing(cluster, archive):
@@ -408,7 +522,7 @@ def test_the_backup_is_listed_and_its_snapshot_read_once(cluster, archive, tmp_p
     def spy(name):
         return patch.object(Archive, name, autospec=True, side_effect=getattr(Archive, name))
 
-    with contextlib.chdir(tmp_path), spy("names") as listing, spy("read_snapshot") as reading:
+    with contextlib.chdir(tmp_path), spy("listing") as listing, spy("read_snapshot") as reading:
         assert cluster.command(*line.split(), archive.place).exit_code == 0
     assert (listing.call_count, reading.call_count) == (1, 1)
 

@@ -1,0 +1,168 @@
+"""What a backup says about itself: its retention, its writer, and what it must contain. No I/O.
+
+A record is an object whose name has all of it. So one listing tells it without the key, and no
+record can be half there. Each cluster has one; a change writes a new one and deletes the old.
+Backups of 0.4.0 have none, and that version ignores them.
+"""
+
+import re
+from collections.abc import Iterator
+from functools import cached_property
+
+import attrs
+
+from coord.backup.catalog import ObjectName, Span, spans_of, time_text
+
+_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-([0-9a-f]{16})((?:-\d+){7})\.about")
+TAKE_OVER = "coord backup follow PLACE --once --take-over"
+
+
+@attrs.frozen
+class Record:
+    """About one cluster, and the settings of the whole backup; `str` gives its name.
+
+    Attributes:
+        lineage: as for an object.
+        cluster: as for an object.
+        parent: the cluster that wrote the backup before it; 0: none.
+        sole_unix_ms: from then on, no other may write. The greatest is that of the writer.
+        first_unix_ms: when its first snapshot was saved; 0: not yet.
+        parent_unix_ms: up to when the parent had been saved.
+        number: the record with the greatest has the valid settings, which are the following.
+        retention_ms: 0 if it is unknown, and nothing may be deleted.
+        expired_unix_ms: earlier points may have been deleted under another retention.
+        accepted_unix_ms: an operator has accepted the losses before this time.
+    """
+
+    lineage: int
+    cluster: int
+    parent: int = 0
+    sole_unix_ms: int = 0
+    first_unix_ms: int = 0
+    parent_unix_ms: int = 0
+    number: int = 0
+    retention_ms: int = 0
+    expired_unix_ms: int = 0
+    accepted_unix_ms: int = 0
+
+    def __str__(self) -> str:
+        fields = attrs.astuple(self)
+        return (
+            "-".join([*(f"{each:016x}" for each in fields[:3]), *map(str, fields[3:])]) + ".about"
+        )
+
+
+def parse_record(text: str) -> Record | None:
+    """Return the record of this name; None for any other file."""
+    if (match := _NAME.fullmatch(text)) is None:
+        return None
+    ids = [int(each, 16) for each in match.groups()[:3]]
+    return Record(*ids, *map(int, match[4].split("-")[1:]))
+
+
+@attrs.frozen(slots=False)
+class Listing:
+    """The names in a backup at one moment."""
+
+    names: list[ObjectName]
+    stored: list[Record] = attrs.Factory(list)
+
+    @cached_property
+    def spans(self) -> list[Span]:
+        """What can be restored, ordered by the time at which it ends."""
+        return spans_of(self.names)
+
+    @cached_property
+    def ends(self) -> dict[int, int]:
+        """The time of each cluster's newest object."""
+        return {name.cluster: name.unix_ms for name in sorted(self.names, key=_time)}
+
+    @cached_property
+    def records(self) -> dict[int, Record]:
+        """The valid record of each cluster; for a backup of 0.4.0, what its objects tell."""
+        if self.stored:
+            ordered = sorted(self.stored, key=lambda each: (each.number, each.retention_ms))
+            return {each.cluster: each for each in ordered}
+        implied: dict[int, Record] = {}
+        for start in sorted((span.start for span in self.spans), key=_time):
+            parent = next(reversed(implied), 0)
+            record = Record(start.lineage, start.cluster, parent, start.unix_ms)
+            implied.setdefault(start.cluster, record)
+        return implied
+
+    @property
+    def settings(self) -> Record:
+        """The record with the valid settings."""
+        records = self.records.values()
+        return max(records, key=lambda each: (each.number, each.retention_ms), default=Record(0, 0))
+
+    @property
+    def writer(self) -> Record:
+        """The record of the cluster whose backup this is now."""
+        records = self.records.values()
+        return max(
+            records, key=lambda each: (each.sole_unix_ms, each.cluster), default=Record(0, 0)
+        )
+
+    def writers_after(self, unix_ms: int, but: int) -> list[int]:
+        """Return the other clusters that have saved something after a time."""
+        return sorted(each for each, end in self.ends.items() if end > unix_ms and each != but)
+
+    @property
+    def fork(self) -> str:
+        """A description of the clusters that write side by side; empty if there is only one."""
+        writer = self.writer
+        rivals = self.writers_after(writer.sole_unix_ms, writer.cluster) if self.records else []
+        if not rivals:
+            return ""
+        return (
+            f"clusters {writer.cluster:016x} and {rivals[0]:016x} have both written since "
+            f"{time_text(writer.sole_unix_ms)}; stop the follower of the wrong one, and run "
+            f"`{TAKE_OVER}` against the right one"
+        )
+
+    @property
+    def promised_unix_ms(self) -> int:
+        """From when on all that was saved must still be there."""
+        settings = self.settings
+        kept_ms = max(self.ends.values(), default=0) - settings.retention_ms
+        return max(
+            kept_ms if settings.retention_ms else 0,
+            settings.expired_unix_ms,
+            settings.accepted_unix_ms,
+        )
+
+    def reaches(self, cluster: int, unix_ms: int) -> bool:
+        """Whether a cluster can be restored to this time or a later one, or need not be."""
+        ends = (span.end.unix_ms for span in self.spans if span.end.cluster == cluster)
+        return unix_ms < self.promised_unix_ms or max(ends, default=0) >= unix_ms
+
+    def faults(self) -> Iterator[str]:
+        """Yield what the names alone show to be wrong."""
+        promised_ms = self.promised_unix_ms
+        if self.fork:
+            yield self.fork
+        for span in self.spans:
+            later = (each for each in self.spans if each.start.cluster == span.end.cluster)
+            is_over = any(span.end.unix_ms < each.start.unix_ms <= promised_ms for each in later)
+            if span.gap and not is_over and self.ends[span.end.cluster] >= promised_ms:
+                yield span.gap
+        for cluster, record in self.records.items():
+            first_ms = max(record.first_unix_ms, promised_ms)
+            starts = (span.start.unix_ms for span in self.spans if span.end.cluster == cluster)
+            is_kept = max(record.first_unix_ms, self.ends.get(cluster, 0)) >= promised_ms
+            # Without a recorded retention, a follower of 0.4.0 may have deleted the start.
+            is_promised = record.first_unix_ms and is_kept and self.settings.retention_ms
+            if is_promised and not any(start <= first_ms for start in starts):
+                yield f"the snapshot of cluster {cluster:016x} for {time_text(first_ms)} is missing"
+            if not self.reaches(record.parent, record.parent_unix_ms):
+                yield missing_end(record.parent, record.parent_unix_ms)
+
+
+def missing_end(cluster: int, unix_ms: int) -> str:
+    """Describe the loss of the last objects of a cluster."""
+    return f"cluster {cluster:016x} was saved up to {time_text(unix_ms)}, but its end is missing"
+
+
+def _time(name: ObjectName) -> int:
+    return name.unix_ms

@@ -1,0 +1,141 @@
+"""Keeps the records of a backup for a follower, and deletes what the retention no longer needs."""
+
+import attrs
+
+from coord.backup.archive import Archive
+from coord.backup.catalog import Kind, expired, time_text
+from coord.backup.description import Listing, Record
+from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.node.report import Report
+from coord.process.clock import unix_ms
+from coord.protocol.requests import LogReply
+from coord.store.restart import restored_unix_ms
+
+RETENTION_MS = 7 * 24 * 3_600_000  # of a new backup
+_DRAFT_MS = 3_600_000
+
+
+@attrs.frozen
+class Wishes:
+    """What an operator has asked for explicitly; each is carried out once."""
+
+    retention_ms: int | None = None
+    takes_over: bool = False
+    """This cluster becomes the writer, whoever else has written."""
+    accepts_loss: bool = False
+    """A new snapshot is saved, and faults before it are no longer reported."""
+
+
+class Keeper:
+    """All changes of a backup that are not new data."""
+
+    def __init__(self, archive: Archive, wishes: Wishes, report: Report) -> None:
+        self.wishes = wishes
+        self.fork = ""
+        """As in the last listing."""
+        self._archive = archive
+        self._report = report
+
+    def admit(self, listing: Listing, head: LogReply) -> None:
+        """Record the cluster and the wishes, before anything of it is saved.
+
+        Raises:
+            Misuse: it is a new one, and the writer has gone on since its restore.
+        """
+        wishes, settings, writer = self.wishes, listing.settings, listing.writer
+        own = listing.records.get(head.cluster)
+        if own is None:
+            own = self._newcomer(listing, head)
+        if wishes.takes_over:
+            sole_ms = max(head.unix_ms, writer.sole_unix_ms + 1, *listing.ends.values())
+            own = attrs.evolve(own, sole_unix_ms=sole_ms)
+        is_new = not (listing.names or listing.stored)
+        before_ms = settings.retention_ms
+        retention_ms = wishes.retention_ms or before_ms or RETENTION_MS * is_new
+        if retention_ms != before_ms:
+            oldest_ms = min((span.start.unix_ms for span in listing.spans), default=0)
+            expired_ms = max(listing.promised_unix_ms, 0 if before_ms else oldest_ms)
+            settings = attrs.evolve(settings, retention_ms=retention_ms, expired_unix_ms=expired_ms)
+        self._record(listing, own, settings)
+        if retention_ms < before_ms:
+            self._report("retention shortened", {"from_ms": before_ms, "to_ms": retention_ms})
+        if not retention_ms:
+            hint = "nothing is deleted until a follower is given --retention"
+            self._report("retention is not recorded", {"hint": hint})
+        self.wishes = Wishes(accepts_loss=wishes.accepts_loss)
+
+    def _newcomer(self, listing: Listing, head: LogReply) -> Record:
+        born_ms, writer = restored_unix_ms(head.revision, head.unix_ms), listing.writer
+        if (others := listing.writers_after(born_ms, head.cluster)) and not self.wishes.takes_over:
+            raise Misuse(
+                f"{self._archive.place} is the backup of cluster {others[0]:016x}, which has "
+                f"written to it since {head.cluster:016x} was restored. Give a copy a folder of "
+                "its own. If it has replaced that cluster, stop the old follower and use "
+                "--take-over",
+                ErrorCode.WRONG_CLUSTER,
+            )
+        if writer.cluster:
+            self._report("cluster was restored", {"parent": f"{writer.cluster:016x}"})
+        ends = (span.end.unix_ms for span in listing.spans if span.end.cluster == writer.cluster)
+        return Record(
+            head.lineage,
+            head.cluster,
+            parent=writer.cluster,
+            sole_unix_ms=max(born_ms, writer.sole_unix_ms + 1),
+            parent_unix_ms=max(ends, default=0),
+        )
+
+    def settle(self, cluster: int, snapshot_unix_ms: int) -> None:
+        """Record what the backup now promises, and delete what has expired.
+
+        The snapshot is the newest one, which is known to be sound.
+        """
+        listing = self._archive.listing()
+        settings, own = listing.settings, listing.records.get(cluster)
+        starts = [span.start.unix_ms for span in listing.spans if span.end.cluster == cluster]
+        if own is None or not starts:
+            raise Unavailable(f"objects have just vanished from {self._archive.place}")
+        if self.wishes.accepts_loss:
+            settings = attrs.evolve(settings, accepted_unix_ms=snapshot_unix_ms)
+        own = attrs.evolve(own, first_unix_ms=own.first_unix_ms or min(starts))
+        self._record(listing, own, settings)
+        self.wishes, self.fork = Wishes(), listing.fork
+        if self.fork:
+            self._report("backup has a second writer", {"reason": self.fork})
+        try:
+            self._expire(listing, cluster)
+        except Unavailable as error:  # a bucket may forbid deletes
+            self._report("old objects not deleted", {"reason": str(error)})
+
+    def _record(self, listing: Listing, own: Record, settings: Record) -> None:
+        valid = listing.settings
+        if listing.stored and own == listing.records.get(own.cluster) and settings == valid:
+            return
+        for other in [] if listing.stored else listing.records.values():
+            self._archive.write_record(other)
+        self._archive.write_record(
+            attrs.evolve(
+                own,
+                number=valid.number + 1,
+                retention_ms=settings.retention_ms,
+                expired_unix_ms=settings.expired_unix_ms,
+                accepted_unix_ms=settings.accepted_unix_ms,
+            )
+        )
+
+    def _expire(self, listing: Listing, cluster: int) -> None:
+        # One clock that is far ahead must not empty the backup.
+        now_ms, retention_ms = min(listing.ends[cluster], unix_ms()), listing.settings.retention_ms
+        self._archive.delete_drafts(now_ms - _DRAFT_MS)
+        self._archive.delete_records(set(listing.stored) - set(listing.records.values()))
+        if listing.fork or not retention_ms:  # the other writer may have set the retention
+            return
+        if names := list(expired(listing.names, cluster, now_ms - retention_ms)):
+            fields = {
+                "objects": len(names),
+                "snapshots": sum(name.kind is Kind.SNAPSHOT for name in names),
+                "until": time_text(max(name.unix_ms for name in names)),
+                "retention_ms": retention_ms,
+            }
+            self._report("deleting expired objects", fields)
+            self._archive.delete(names)
