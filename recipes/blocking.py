@@ -6,6 +6,7 @@ api` generates.
 """
 
 from coord.lazy_names import public_dir
+from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.face import BlockingProxy as BlockingProxy
 from coord.recipes.face import Face as Face
 from coord.recipes.face import face as face
@@ -30,6 +31,7 @@ RECIPES = {
     "HandOver": "hand_over",
     "IdQueue": "id_queue",
     "Latch": "latch",
+    "Live": "live",
     "Lock": "lock",
     "Group": "membership",
     "Mirror": "mirror",
@@ -53,8 +55,9 @@ _RETURNED = {
     "Leadership": "election",
     "MultiHold": "multilock",
     "Transaction": "stm",
+    "View": "view",
 }
 
-__all__ = ["BlockingProxy", "Face", "face", "transact", *RECIPES, *_RETURNED]
+__all__ = ["Balancer", "BlockingProxy", "Face", "face", "transact", *RECIPES, *_RETURNED]
 __getattr__ = faces("coord.recipes", RECIPES | _RETURNED)
 __dir__ = public_dir(__name__)

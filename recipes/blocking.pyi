@@ -11,6 +11,7 @@ from coord.client.ops import Text
 from coord.errors import CoordError
 from coord.protocol.model import Event, KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, Put, TxnOp
+from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.blobs import BlobStore
 from coord.recipes.board import Notice
 from coord.recipes.build import Built, Result
@@ -24,6 +25,7 @@ from coord.recipes.gates.conditions import Condition
 from coord.recipes.gates.gate import Guards, Opening
 from coord.recipes.gates.records import Explanation
 from coord.recipes.hand_over import Request
+from coord.recipes.live import Take
 from coord.recipes.lock import Contender
 from coord.recipes.membership import Member
 from coord.recipes.monitor import ChangeKind, Handler
@@ -80,19 +82,16 @@ class BatchGate(Gate):
     def arrival(self, arrival: Callable[[], Awaitable[None]]) -> None:
         """Return when the batch may have grown by `arrival`, or another batch was let through."""
 
-class Board:
+class Board(View):
     """The tasks under a prefix, live. Use as `async with Board(client, prefix) as board`."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     @property
-    def revision(self) -> int:
-        """The revision of `tasks`."""
-    @property
     def tasks(self) -> dict[str, Progress]:
         """The progress of each task, by name. Values that are not reports are left out."""
     def change(self) -> None:
-        """Wait until something has changed."""
+        """Wait until something has changed since the last call, or at first since entering."""
 
 class Build:
     """One build and its versions."""
@@ -109,7 +108,7 @@ class Build:
         """Wait for a result without taking part."""
     def take_part(
         self,
-        session: Session,
+        session: Session | None,
         compute: Callable[[Leadership], Result | Awaitable[Result]],
         name: Text = ...,
         *,
@@ -118,15 +117,16 @@ class Build:
     ) -> Built:
         """Return the result: computed here if this session is elected, else received."""
 
-class Config:
+class Config(View):
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`."""
-    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
-    @property
-    def revision(self) -> int:
-        """The revision up to which changes are known."""
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
+    def __init__(
+        self,
+        client: Client | BlockingProxy,
+        /,
+        prefix: Text,
+        *,
+        cache: str | PathLike[str] | None = ...,
+    ) -> None: ...
     @property
     def problems(self) -> dict[str, str]:
         """For each setting whose newest value is invalid, the reason."""
@@ -140,8 +140,6 @@ class Config:
         """Return the stored value of a name without conversion, or None."""
     def set(self, name: str, value: object) -> int:
         """Write a setting and return the revision."""
-    def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
 
@@ -283,7 +281,7 @@ class Gate:
     def remove(self) -> None:
         """Delete the gate. Later, it counts as closed and undeclared."""
 
-class Group:
+class Group(View):
     """One group. Its keys begin with `prefix`, best with a final slash. `async with` follows it."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def join(
@@ -295,14 +293,6 @@ class Group:
     @property
     def members(self) -> tuple[Member, ...]:
         """The members at `revision`, the oldest first."""
-    @property
-    def revision(self) -> int:
-        """The revision of `members`."""
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
-    def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
     def change(self) -> tuple[Member, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
     def __enter__(self) -> Self: ...
@@ -371,25 +361,17 @@ class Inside:
     def leave(self) -> None:
         """Leave, and wait until all that entered together have left."""
 
-class Instances:
+class Instances(View):
     """The living instances of one service, kept up to date. Created by `Registry.follow`."""
     @property
     def living(self) -> tuple[Instance, ...]:
         """The instances at `revision`, by address."""
-    @property
-    def revision(self) -> int:
-        """The revision of `living`."""
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
-    def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
     def change(self) -> tuple[Instance, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
 
-class Latch:
+class Latch(View):
     """Use as `async with Latch(client, "office/", "worker-7") as latch`."""
     def __init__(
         self,
@@ -402,6 +384,7 @@ class Latch:
         ttl_ms: int = ...,
         on_leading: Callable[[Leadership], object] | None = ...,
         on_ended: Callable[[], object] | None = ...,
+        stop_on_error: bool = ...,
     ) -> None: ...
     @property
     def leadership(self) -> Leadership | None:
@@ -428,10 +411,31 @@ class Leadership:
     def ended(self) -> None:
         """Return when the leadership has ended, for whatever reason."""
 
+class Live(View):
+    """Use as `async with Live(client, "members/") as live`."""
+    def __init__(
+        self,
+        client: Client | BlockingProxy,
+        /,
+        key: Text,
+        take: Take | None = ...,
+        *,
+        prefix: bool = ...,
+    ) -> None: ...
+    @property
+    def keys(self) -> Mapping[bytes, KeyValue]:
+        """The keys in the store at `revision`, in no particular order."""
+
 class Lock:
     """One lock. Its keys are NAME/LEASE, the layout of etcd's lock."""
     def __init__(
-        self, client: Client | BlockingProxy, /, name: Text, value: Text = ...
+        self,
+        client: Client | BlockingProxy,
+        /,
+        name: Text,
+        value: Text = ...,
+        *,
+        threads_share: bool = ...,
     ) -> None: ...
     def acquire(
         self,
@@ -456,29 +460,22 @@ class Mirror:
     @property
     def keys(self) -> Mapping[bytes, KeyValue]:
         """The keys in the store at `revision`, in no particular order."""
+    @property
+    def staleness(self) -> timedelta:
+        """How long ago the cluster was last heard from; it also grows while `change` is far behind."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def change(self) -> tuple[Event, ...]:
         """Wait for the next changes and apply them to `keys`."""
 
-class Monitor:
+class Monitor(View):
     """Use as `async with Monitor(client, "services/") as monitor`."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     @property
     def present(self) -> tuple[str, ...]:
         """The names of the existing keys."""
-    @property
-    def revision(self) -> int:
-        """The revision of `present`."""
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
     def on(self, handler: Handler, *whats: ChangeKind) -> None:
         """Call `handler` on the event loop for each change, or only for the given kinds."""
-    def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
-    def __enter__(self) -> Self: ...
-    def __exit__(self, *error: object) -> None: ...
 
 class Mover:
     """Makes the items of a delay queue ready when they are due, if it is elected."""
@@ -500,7 +497,13 @@ class MultiHold:
 class MultiLock:
     """Several locks. Each is the `Lock` of its name, which others may also take alone."""
     def __init__(
-        self, client: Client | BlockingProxy, /, names: Iterable[Text], value: Text = ...
+        self,
+        client: Client | BlockingProxy,
+        /,
+        names: Iterable[Text],
+        value: Text = ...,
+        *,
+        threads_share: bool = ...,
     ) -> None: ...
     def acquire(
         self,
@@ -616,7 +619,13 @@ class Queue:
 class RWLock:
     """One read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE."""
     def __init__(
-        self, client: Client | BlockingProxy, /, name: Text, value: Text = ...
+        self,
+        client: Client | BlockingProxy,
+        /,
+        name: Text,
+        value: Text = ...,
+        *,
+        threads_share: bool = ...,
     ) -> None: ...
     def read(
         self,
@@ -736,6 +745,22 @@ class Transaction:
         """Write a key when the transaction is committed."""
     def delete(self, key: Text) -> None:
         """Delete a key when the transaction is committed."""
+
+class View:
+    """A local copy of keys that follows them inside `async with`, and knows when it is stale."""
+    @property
+    def revision(self) -> int:
+        """The revision up to which changes are known."""
+    @property
+    def staleness(self) -> timedelta:
+        """How long ago the cluster was last heard from; normally below about a second."""
+    @property
+    def error(self) -> CoordError | None:
+        """Why the contents may be out of date, or None. Five seconds without news are an error."""
+    def until(self, holds: Callable[[], bool]) -> None:
+        """Wait until `holds()` is true. It is called after every change, also that of `error`."""
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *error: object) -> None: ...
 
 def face(recipe: type) -> Callable[..., BlockingProxy]: ...
 def transact(

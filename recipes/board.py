@@ -46,6 +46,8 @@ class Notice:
 class NoticeBoard:
     """One board. The notices are the keys under `prefix`, which should end with a slash."""
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._client = client
         self._prefix = ops.key_bytes(prefix)

@@ -3,8 +3,8 @@
 Guarantee: the value of a setting is the newest valid one known to this process, and never returns
 to an older one. It is read once at the start and then watched from that revision on, across
 reconnects, leader changes and compaction (after which it is read again). If a value does not have
-the declared type, `problem` says so, and the last valid one stays. Handlers are called for each
-change in order. If compaction overtakes the watch, they are called for the newest only.
+the declared type, a warning and `problem` say so, and the last valid one stays. Handlers are called
+for each change in order. If compaction overtakes the watch, they are called for the newest only.
 
 What breaks it: for a moment, two processes may see different values. If something must change
 everywhere at once, the processes have to agree on a revision for it.
@@ -13,22 +13,34 @@ Cost: one read at the start and one watch. Reading a setting needs no request, w
 """
 
 import asyncio
+import logging
+import os
 from collections.abc import Callable
+from contextlib import suppress
+from os import PathLike
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
+from weakref import WeakSet
 
-import msgspec
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.greenlets import compute_aside
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode, error_from
-from coord.protocol.model import Event, EventKind
-from coord.recipes.live import Live
-from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.interfaces import KeyStore
+from coord.errors import ErrorCode, Unavailable, error_from
+from coord.process import forks as process
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.recipes.parts.setting_cache import SettingCache
+from coord.recipes.parts.setting_values import parse as parse
+from coord.recipes.parts.setting_values import to_bytes as to_bytes
+from coord.recipes.view import View
 
 T = TypeVar("T")
+EARLIER_VALUES_MAX = 20  # how far back the history is searched for a valid value
+
+log = logging.getLogger("coord")
 
 
 @frozen
@@ -45,15 +57,26 @@ class Setting(Generic[T]):
 
     def __init__(self, name: str, kind: Any, default: T) -> None:
         self.name = name
-        self.value: T = default
-        """The newest valid value, or the default if there is none."""
+        self._value = default
+        self._raw: bytes | None = None  # the stored form of the value; None for the default
+        self._notice_fork: Callable[[], None] = lambda: None
         self.revision = 0
-        """The revision that wrote `value` or deleted the key; 0 for the default."""
+        """The revision that wrote `value` or deleted the key; 0 for the default or the cache."""
         self.problem = ""
         """Why the newest stored value is not used; empty if it is."""
         self._kind = kind
         self._default = default
         self._handlers: list[Callable[[T], None]] = []
+
+    @property
+    def value(self) -> T:
+        """The newest valid value, or the default if there is none. Any thread may read it."""
+        self._notice_fork()
+        return self._value
+
+    @value.setter
+    def value(self, value: T) -> None:
+        self._value = value
 
     def on_change(self, handler: Callable[[T], None]) -> None:
         """Call `handler` on the event loop with each new valid value.
@@ -71,53 +94,64 @@ class Setting(Generic[T]):
         except ValueError as error:
             self.problem = str(error)
             return
-        has_changed = new != self.value and not starting
-        self.value, self.revision, self.problem = new, change.revision, ""
+        has_changed = new != self._value and not starting
+        self._value, self._raw, self.revision, self.problem = new, change.value, change.revision, ""
         for handler in self._handlers if has_changed else ():
             asyncio.get_running_loop().call_soon(handler, new)
 
+    def _fall_back(self, raw: bytes | None) -> None:
+        """Use a value of the cache if it is valid, and nothing better is known."""
+        if raw is not None and not self.revision:
+            with suppress(ValueError):
+                self._value, self._raw = parse(raw, self._kind), raw
 
-class Config:
+
+class Config(View):
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`.
 
     The key of a setting is the prefix and its name. Its value is JSON, or plain text if the type is
     str. Settings can be declared before or after entering.
+
+    Args:
+        client: sends the requests.
+        prefix: begins the keys.
+        cache: a file that keeps the last valid values. If it exists and the cluster does not answer
+            within two seconds, entering succeeds with these values and with `error` set.
     """
 
-    def __init__(self, client: KeyStore, prefix: Text) -> None:
+    def __init__(
+        self, client: KeyStore, prefix: Text, *, cache: str | PathLike[str] | None = None
+    ) -> None:
+        super().__init__(client, prefix)
         self._client = client
         self._prefix = ops.key_bytes(prefix)
-        self._live = Live(client, prefix, self._take)
         self._settings: dict[str, list[Setting[Any]]] = {}
         self._handlers: list[tuple[str, bool, Callable[[Change], None]]] = []
-
-    @property
-    def revision(self) -> int:
-        """The revision up to which changes are known."""
-        return self._live.revision
-
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
-        return self._live.error
+        path = None if cache is None else Path(cache).expanduser().absolute()
+        self._cache = None if path is None else SettingCache(path, self._prefix)
+        self._cached: dict[str, bytes] = {}
+        self._is_entered = False
 
     @property
     def problems(self) -> dict[str, str]:
         """For each setting whose newest value is invalid, the reason."""
-        every = (setting for settings in self._settings.values() for setting in settings)
-        return {setting.name: setting.problem for setting in every if setting.problem}
+        self._notice_fork()
+        return {setting.name: setting.problem for setting in self._declared if setting.problem}
 
     def setting(self, name: str, kind: type[T], default: T) -> Setting[T]:
         """Declare a setting.
 
         Args:
             name: its key without the prefix.
-            kind: the type of its value: str, bytes, or any type that msgspec can convert to.
+            kind: the type of its value: str, bytes, Path, a Pydantic model, or any type that
+                msgspec can convert to.
             default: the value if the store has none.
         """
         declared = Setting(name, kind, default)
         self._settings.setdefault(name, []).append(declared)
-        self._start(declared)
+        declared._notice_fork = self._notice_fork
+        self._read(declared)
+        self._warn(declared)
         return declared
 
     def on_change(
@@ -132,7 +166,7 @@ class Config:
 
     def raw(self, name: str) -> bytes | None:
         """Return the stored value of a name without conversion, or None."""
-        kv = self._live.keys.get(self._prefix + name.encode())
+        kv = self._keys.get(self._prefix + name.encode())
         return None if kv is None else kv.value
 
     async def set(self, name: str, value: object) -> int:
@@ -141,23 +175,32 @@ class Config:
         Raises:
             Misuse: `value` does not have the type that was declared here; nothing was written.
         """
-        raw = to_bytes(value)
-        for setting in self._settings.get(name, ()):
-            try:
+        try:
+            raw = to_bytes(value)
+            for setting in self._settings.get(name, ()):
                 parse(raw, setting._kind)
-            except ValueError as error:
-                raise error_from(ErrorCode.INVALID_OPTION, f"{name}: {error}") from error
+        except (ValueError, TypeError) as error:
+            raise error_from(ErrorCode.INVALID_OPTION, f"{name}: {error}") from error
         return (await self._client.put(self._prefix + name.encode(), raw)).revision
 
-    async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
-        await self._live.until(holds)
-
     async def __aenter__(self) -> Self:
-        await self._live.__aenter__()
-        for settings in self._settings.values():
-            for setting in settings:
-                self._start(setting)
+        cached = None if self._cache is None else await asyncio.to_thread(self._cache.load)
+        try:
+            if cached is None:
+                await super().__aenter__()
+            else:
+                await self._enter_with(cached)
+            for setting in self._declared:
+                await self._look_back(setting)
+                self._warn(setting)
+            if self._cache is not None:
+                self._save()
+                await self._cache.saved()
+        except BaseException:
+            await super().__aexit__(None, None, None)
+            raise
+        self._is_entered = True
+        _open.add(self)
         return self
 
     async def __aexit__(
@@ -166,12 +209,54 @@ class Config:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._live.__aexit__(kind, error, trace)
+        self._is_entered = False
+        _open.discard(self)
+        await super().__aexit__(kind, error, trace)
+        if self._cache is not None and self._task_pid == process.pid:
+            await self._cache.saved()
 
-    def _start(self, setting: Setting[Any]) -> None:
-        kv = self._live.keys.get(self._prefix + setting.name.encode())
+    async def _enter_with(self, cached: dict[str, bytes]) -> None:
+        # Without revisions: the store that answers later may be another than the one cached.
+        kvs = (KeyValue(self._prefix + name.encode(), raw, 0, 0, 0) for name, raw in cached.items())
+        self._cached = cached
+        self._mirror._assume({kv.key: kv for kv in kvs})
+        self._reset()
+        self._start(Unavailable("no member has answered yet, so the cached settings are used"))
+        await self._first_read()
+        if self._failure is not None and not isinstance(self._failure, Unavailable):
+            raise self._failure
+
+    async def _look_back(self, setting: Setting[Any]) -> None:
+        """If the stored value is invalid, take the last valid one that the history still has."""
+        kv = self._mirror.keys.get(self._prefix + setting.name.encode())
+        with UntilCompacted():
+            for _ in range(EARLIER_VALUES_MAX):
+                if not setting.problem or setting.revision or kv is None or kv.version <= 1:
+                    return
+                kv = only(await self._client.get(kv.key, revision=kv.mod_revision - 1))
+                if kv is not None and (problem := setting.problem):
+                    setting.take(Change(setting.name, kv.value, kv.mod_revision), starting=True)
+                    setting.problem = problem
+
+    @property
+    def _declared(self) -> list[Setting[Any]]:
+        return [setting for settings in self._settings.values() for setting in settings]
+
+    def _reset(self) -> None:
+        for setting in self._declared:
+            self._read(setting)
+
+    def _read(self, setting: Setting[Any]) -> None:
+        kv = self._mirror.keys.get(self._prefix + setting.name.encode())
         if kv is not None:
             setting.take(Change(setting.name, kv.value, kv.mod_revision), starting=True)
+            setting._fall_back(self._cached.get(setting.name))
+
+    def _warn(self, setting: Setting[Any]) -> None:
+        if setting.problem:
+            used = "its default" if setting._raw is None else "its last valid value"
+            text = "the setting %r in %s is invalid, so %s is used: %s"
+            log.warning(text, setting.name, self._label, used, setting.problem)
 
     def _take(self, events: tuple[Event, ...]) -> None:
         for event in events:
@@ -179,32 +264,47 @@ class Config:
             value = event.kv.value if event.kind is EventKind.PUT else None
             change = Change(name, value, event.kv.mod_revision)
             for setting in self._settings.get(name, ()):
-                setting.take(change)
-            for wanted, is_prefix, handler in self._handlers:
+                setting.take(change, starting=not self._is_entered)
+                if value is None:
+                    text = "the setting %r in %s was deleted, so its default is used"
+                    log.warning(text, name, self._label)
+                elif self._is_entered:
+                    self._warn(setting)
+            for wanted, is_prefix, handler in self._handlers if self._is_entered else ():
                 if name.startswith(wanted) if is_prefix else name == wanted:
                     asyncio.get_running_loop().call_soon(handler, change)
+        if self._is_entered:
+            self._save()
+
+    def _save(self) -> None:
+        if self._cache is not None:
+            self._cache.save_soon(self._valid_values)
+
+    def _valid_values(self) -> dict[str, bytes]:
+        values = {
+            key.removeprefix(self._prefix).decode(errors="replace"): kv.value
+            for key, kv in self._mirror.keys.items()
+        }
+        kept = {each.name: each._raw for each in self._declared if each.problem and each._raw}
+        return values | kept
+
+    def _forked(self) -> None:
+        super()._forked()
+        if self._cache is not None:
+            process.keep_inherited(self._cache)
+            self._cache = SettingCache(self._cache.path, self._prefix)
 
 
-def parse(raw: bytes, kind: Any) -> Any:
-    """Return a stored value as `kind`: decoded from JSON if possible, else from its text.
-
-    Raises:
-        ValueError: it does not have that type; the message says why.
-    """
-    if kind is bytes:
-        return raw
-    text = raw.decode()
-    if kind is str:
-        return text
-    try:
-        value = msgspec.json.decode(raw)
-    except UNREADABLE:
-        value = text  # for example a date or an address, which people write without quotes
-    return msgspec.convert(value, kind, strict=False)
+_open: WeakSet[Config] = WeakSet()
 
 
-def to_bytes(value: object) -> bytes:
-    """Return a value in its stored form: text as it is, everything else as JSON."""
-    if isinstance(value, str | bytes):
-        return ops.text_bytes(value)
-    return msgspec.json.encode(value)
+def _follow_in_child() -> None:
+    """A program with handlers may never read a setting, so its Config cannot wait for that."""
+    for config in list(_open):
+        is_blocking = getattr(config._client, "_find_portal", None) is not None
+        if is_blocking and (config._handlers or any(each._handlers for each in config._declared)):
+            compute_aside(config._notice_fork)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_follow_in_child)

@@ -95,6 +95,8 @@ class Leadership:
 class Election:
     """One election. All who use the same prefix take part in it."""
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._client = client
         self._prefix = ops.key_bytes(prefix)

@@ -15,14 +15,18 @@ import asyncio
 import functools
 import importlib
 import inspect
+import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from coord.aliases import warns_of_bare_ms
 from coord.client.blocking import Client, Session
 from coord.client.portal import Portal
+from coord.errors import ErrorCode, Misuse
+from coord.process import forks as process
 from coord.recipes import stm
-from coord.recipes.parts.threads import is_async
+from coord.recipes.parts.threads import calling_thread, is_async
+from coord.recipes.view import View
 
 T = TypeVar("T")
 
@@ -102,8 +106,17 @@ class BlockingProxy:
     """The blocking version of one object: the same names, but calls wait for their results."""
 
     def __init__(self, portal: Portal, target: Any) -> None:
-        self._portal = portal
+        self._made_on = portal
         self._target = target
+
+    @property
+    def _portal(self) -> Portal:
+        """The client's thread. What holds nothing of the parent moves to that of a forked child."""
+        if self._made_on.is_inherited and getattr(self._target, "_outlives_fork", False):
+            if isinstance(self._target, View):
+                self._target._notice_fork()
+            self._made_on = self._made_on.find_current()
+        return self._made_on
 
     def __repr__(self) -> str:
         return f"<blocking {type(self._target).__name__}>"
@@ -123,6 +136,8 @@ class BlockingProxy:
         return self if entered is self._target else wrap(self._portal, entered)
 
     def __exit__(self, *error: Any) -> None:
+        if isinstance(self._target, View) and self._target._task_pid != process.pid:
+            return  # a child that has not used it has nothing to close
         if self._portal.alive:
             self._portal.run(self._target.__aexit__(*error))
 
@@ -170,7 +185,9 @@ def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
 
 def _read(name: str, of: BlockingProxy) -> Any:
     async def read() -> Any:
-        return getattr(of._target, name)
+        found = getattr(of._target, name)
+        # The client's thread goes on changing the keys of a view while the caller iterates.
+        return dict(found) if isinstance(of._target, View) and name == "keys" else found
 
     return _face(of._portal, of._portal.run(read()))
 
@@ -181,7 +198,10 @@ def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) 
         args = tuple(_given_faces(portal, each) for each in args)
         kwargs = {key: _given_faces(portal, each) for key, each in kwargs.items()}
 
+    thread = threading.current_thread()
+
     async def call() -> Any:
+        calling_thread.set(thread)
         result = method(*map(_behind, args), **_all_behind(kwargs))
         return await result if inspect.iscoroutine(result) else result
 
@@ -200,6 +220,9 @@ def _behind(given: Any) -> Any:
     match given:
         case Client():
             return given._client
+        case Session() if given._portal.is_inherited:
+            detail = "this session belongs to the parent process; create a new one"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         case Session():
             return given._session
         case BlockingProxy():

@@ -6,7 +6,8 @@ can refuse an old holder too. Only the hold's own `release` or the end of its se
 lock. The same session can take it again, and must release it as often as it took it.
 
 What breaks it: acting without guard or token after a pause longer than the session's time to live.
-Tasks that share a session also share the hold, because the lock is between sessions.
+Tasks that share a session also share the hold, whereas threads exclude each other.
+`client.lock` needs no session, and excludes tasks too.
 
 Cost: one round trip to take a free lock, and one to release it. Waiting takes one read and one
 watch of the predecessor only, however long the line is, and one more read when the turn comes. Not
@@ -27,7 +28,6 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import (
     Entered,
     is_place,
-    lease_name,
     line_of,
     nearest_ahead,
     read_first,
@@ -52,17 +52,27 @@ class Lock:
     """One lock. Its keys are NAME/LEASE, the layout of etcd's lock.
 
     Tasks that share a session share the hold, even if they took it by different objects. It is free
-    after as many releases as acquisitions.
+    after as many releases as acquisitions. Threads that use a blocking lock exclude each other.
+
+    Args:
+        client: sends the requests.
+        name: the name of the lock.
+        value: shown to others as the holder.
+        threads_share: threads that share a session share the hold too, as tasks do.
 
     Raises:
         Misuse: `coord.recipes.parts.line.line_of` refuses the name.
     """
 
-    def __init__(self, client: KeyStore, name: Text, value: Text = b"") -> None:
+    _outlives_fork = True
+
+    def __init__(
+        self, client: KeyStore, name: Text, value: Text = b"", *, threads_share: bool = False
+    ) -> None:
         self._client = client
         self._folder = line_of(name)
         self._value = ops.text_bytes(value)
-        self._holds = Holds(client)
+        self._holds = Holds(client, threads_share=threads_share)
 
     @warns_of_bare_ms
     async def acquire(
@@ -116,7 +126,7 @@ class Lock:
             await wait_in_line(self._client, session, entered.place, self._folder, self._is_place)
             return True
 
-        key = self._folder + lease_name(session.lease)
+        key = self._folder + self._holds.place_name(session, self._folder)
         reads = [read_first(self._folder)]
         return await self._holds.take(session, key, self._value, reads, turn_come)
 

@@ -11,8 +11,6 @@ one of them may do needs an election or a claim.
 Cost: a lease, a transaction and a watch to join, one read and one watch to follow.
 """
 
-from collections.abc import Callable
-from types import TracebackType
 from typing import Self
 
 from attrs import frozen
@@ -20,13 +18,13 @@ from attrs import frozen
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode, error_from
-from coord.protocol.model import KeyValue
-from coord.recipes.live import Live
+from coord.errors import ErrorCode, error_from
+from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.parts.listing import Listing
 from coord.recipes.presence import Presence
+from coord.recipes.view import View
 
 
 @frozen
@@ -39,14 +37,14 @@ class Member:
     joined: int
 
 
-class Group:
+class Group(View):
     """One group. Its keys begin with `prefix`, best with a final slash. `async with` follows it."""
 
     def __init__(self, client: SessionStore, prefix: Text) -> None:
         self._client = client
         self._prefix = ops.key_bytes(prefix)
         self._listing = self._new_listing()
-        self._live = Live(client, prefix, self._listing.take)
+        super().__init__(client, prefix)
         self._reported: tuple[Member, ...] = ()
 
     def join(
@@ -78,40 +76,25 @@ class Group:
     @property
     def members(self) -> tuple[Member, ...]:
         """The members at `revision`, the oldest first."""
+        self._notice_fork()
         return self._listing.items
-
-    @property
-    def revision(self) -> int:
-        """The revision of `members`."""
-        return self._live.revision
-
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
-        return self._live.error
-
-    async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
-        await self._live.until(holds)
 
     async def change(self) -> tuple[Member, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
-        await self._live.until(lambda: self.members != self._reported)
+        await self.until(lambda: self.members != self._reported)
         self._reported = self.members
         return self.members
 
     async def __aenter__(self) -> Self:
-        await self._live.__aenter__()
-        self._reported = self._listing.reset(self._live.keys.values())
+        await super().__aenter__()
+        self._reported = self.members
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await self._live.__aexit__(kind, error, trace)
+    def _reset(self) -> None:
+        self._listing.reset(self._mirror.keys.values())
+
+    def _take(self, events: tuple[Event, ...]) -> None:
+        self._listing.take(events)
 
     def _new_listing(self) -> Listing[Member]:
         return Listing(self._member, lambda kv: kv.create_revision)

@@ -11,13 +11,16 @@ Cost: one range read for each thousand keys, more for large values, then one wat
 key.
 """
 
+import time
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
+from datetime import timedelta
 from functools import partial
 from types import TracebackType
 from typing import Self
 
 from coord.client import ops
+from coord.client.client import Client
 from coord.client.large_reads import in_pages, read_async
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode
@@ -39,6 +42,9 @@ class Mirror:
         self._keys: dict[bytes, KeyValue] = {}
         self._watch: Following | None = None
         self._watching = AsyncExitStack()
+        self._last_watch: Following | None = None
+        self._hears_news = isinstance(client, Client)
+        self._made_s = time.monotonic()
         self.revision = 0
         """The revision of `keys`."""
 
@@ -46,6 +52,16 @@ class Mirror:
     def keys(self) -> Mapping[bytes, KeyValue]:
         """The keys in the store at `revision`, in no particular order."""
         return self._keys
+
+    @property
+    def staleness(self) -> timedelta:
+        """How long ago the cluster was last heard from; it also grows while `change` is far behind.
+
+        Zero with a client that cannot tell, such as that of `LocalCluster`.
+        """
+        if self._last_watch is None and self._hears_news:
+            return timedelta(seconds=time.monotonic() - self._made_s)
+        return getattr(self._last_watch, "staleness", timedelta())
 
     async def __aenter__(self) -> Self:
         await self._read_anew()
@@ -73,6 +89,11 @@ class Mirror:
             events = await self._next()
             if events:
                 return events
+
+    def _assume(self, keys: Mapping[bytes, KeyValue]) -> None:
+        """Begin with old keys and no watch. The next step reads, and returns the difference."""
+        self._keys, self._watch, self._watching = dict(keys), None, AsyncExitStack()
+        self._made_s = time.monotonic()
 
     async def _next(self) -> tuple[Event, ...]:
         if self._watch is None:
@@ -105,6 +126,7 @@ class Mirror:
         )
         events = _difference(self._keys, found, revision)
         self._keys, self.revision, self._watch = found, revision, watch
+        self._last_watch = watch
         return events
 
     def _apply(self, events: tuple[Event, ...]) -> None:

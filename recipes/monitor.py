@@ -16,17 +16,14 @@ monitor.
 import asyncio
 from collections.abc import Callable
 from enum import Enum
-from types import TracebackType
-from typing import Self
 
 from attrs import frozen
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import CoordError
 from coord.protocol.model import Cause, Event, EventKind
-from coord.recipes.live import Live
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.view import View
 
 
 class ChangeKind(Enum):
@@ -57,29 +54,19 @@ Sighting = KeyChange  # its former name
 Handler = Callable[[KeyChange], None]
 
 
-class Monitor:
+class Monitor(View):
     """Use as `async with Monitor(client, "services/") as monitor`."""
 
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._prefix = ops.key_bytes(prefix)
-        self._live = Live(client, prefix, self._take)
+        super().__init__(client, prefix)
         self._handlers: list[tuple[frozenset[ChangeKind], Handler]] = []
         self._seen: dict[bytes, tuple[int, bytes]] = {}
 
     @property
     def present(self) -> tuple[str, ...]:
         """The names of the existing keys."""
-        return tuple(self._name(key) for key in sorted(self._seen))
-
-    @property
-    def revision(self) -> int:
-        """The revision of `present`."""
-        return self._live.revision
-
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
-        return self._live.error
+        return tuple(self._name(key) for key in sorted(self._keys))
 
     def on(self, handler: Handler, *whats: ChangeKind) -> None:
         """Call `handler` on the event loop for each change, or only for the given kinds.
@@ -89,24 +76,9 @@ class Monitor:
         """
         self._handlers.append((frozenset(whats or ChangeKind), handler))
 
-    async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
-        await self._live.until(holds)
-
-    async def __aenter__(self) -> Self:
-        await self._live.__aenter__()
-        self._seen = {
-            key: (kv.create_revision, kv.value) for key, kv in sorted(self._live.keys.items())
-        }
-        return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await self._live.__aexit__(kind, error, trace)
+    def _reset(self) -> None:
+        keys = self._mirror.keys
+        self._seen = {key: (kv.create_revision, kv.value) for key, kv in keys.items()}
 
     def _take(self, events: tuple[Event, ...]) -> None:
         for event in events:

@@ -15,7 +15,7 @@ transaction or `transact` holds nothing while it waits.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
 from types import TracebackType
 from typing import Self
@@ -48,11 +48,14 @@ class MultiHold:
         Raises:
             NotDone: the first error of a hold that could not be released; the others are released.
         """
+        await self._end_each(Hold.release)
+
+    async def _end_each(self, end: Callable[[Hold], Awaitable[None]]) -> None:
         failed: NotDone | None = None
         left = list(self.holds)
         while left:
             try:
-                await left.pop().release()
+                await end(left.pop())
             except NotDone as error:
                 failed = failed or error
             except asyncio.CancelledError:
@@ -71,7 +74,7 @@ class MultiHold:
         trace: TracebackType | None,
     ) -> None:
         try:
-            await self.release()
+            await self._end_each(Hold._end)
         except NotDone:
             if error is None:
                 raise
@@ -80,19 +83,28 @@ class MultiHold:
 class MultiLock:
     """Several locks. Each is the `Lock` of its name, which others may also take alone.
 
-    Duplicate names count once.
+    Duplicate names count once. `threads_share` is as for `Lock`.
 
     Raises:
         Misuse: there are no names, or one is refused.
     """
 
-    def __init__(self, client: KeyStore, names: Iterable[Text], value: Text = b"") -> None:
+    _outlives_fork = True
+
+    def __init__(
+        self,
+        client: KeyStore,
+        names: Iterable[Text],
+        value: Text = b"",
+        *,
+        threads_share: bool = False,
+    ) -> None:
         if isinstance(names, str | bytes):
             raise Misuse(f"names must be a list, not {names!r:.100}", ErrorCode.INVALID_OPTION)
         ordered = sorted({ops.key_bytes(name) for name in names})
         if not ordered:
             raise Misuse("no names given", ErrorCode.INVALID_OPTION)
-        self._locks = [Lock(client, name, value) for name in ordered]
+        self._locks = [Lock(client, name, value, threads_share=threads_share) for name in ordered]
 
     @warns_of_bare_ms
     async def acquire(

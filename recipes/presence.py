@@ -13,6 +13,7 @@ Cost: a lease, a put and a watch at the start, and a renewal every third of the 
 """
 
 import asyncio
+import logging
 from contextlib import suppress
 from types import TracebackType
 from typing import Self
@@ -28,6 +29,8 @@ from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.waits import pause_before_retry, until_gone, while_kept
 
 RETRY_S = 0.2
+
+log = logging.getLogger("coord")
 
 
 class Presence:
@@ -64,7 +67,8 @@ class Presence:
     @property
     def is_here(self) -> bool:
         """Whether the key exists, as far as this process knows."""
-        return self._here.is_set()
+        session = self._session
+        return self._here.is_set() and session is not None and not session.lost.is_set()
 
     @property
     def lease(self) -> int:
@@ -133,7 +137,12 @@ class Presence:
                     written = await self._appear(session, overwrites=not self._exclusive)
                     with suppress(SessionLost):
                         await while_kept(session, self._restore(session, written))
-            except Misuse:
+                    self.error = session_lost(session)
+                    log.warning("the key %r has lost its lease, and is written again", self.key)
+            except Misuse as error:
+                if self.appearances:
+                    self.error = error
+                    log.warning("the key %r is not written again: %s", self.key, error)
                 raise
             except CoordError as error:
                 self.error = error

@@ -26,9 +26,9 @@ from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Txn
 from coord.recipes.errors import SessionLost, session_ends
-from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE, encoded
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
+from coord.recipes.view import View
 
 RETRY_S = 0.2
 SENT_BYTES = 1_000_000  # in one request, unless a single report is larger
@@ -168,43 +168,33 @@ class Reporter:
             self._wakeup.set()
 
 
-class Board:
+class Board(View):
     """The tasks under a prefix, live. Use as `async with Board(client, prefix) as board`."""
 
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._prefix = ops.key_bytes(prefix)
-        self._mirror = Mirror(client, prefix)
+        super().__init__(client, prefix)
+        self._reported = 0
 
     async def __aenter__(self) -> Self:
-        await self._mirror.__aenter__()
+        await super().__aenter__()
+        self._reported = self.revision
         return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await self._mirror.__aexit__(kind, error, trace)
-
-    @property
-    def revision(self) -> int:
-        """The revision of `tasks`."""
-        return self._mirror.revision
 
     @property
     def tasks(self) -> dict[str, Progress]:
         """The progress of each task, by name. Values that are not reports are left out."""
         shown = {}
-        for key, kv in sorted(self._mirror.keys.items()):
+        for key, kv in sorted(self._keys.items()):
             progress = _read(kv)
             if progress is not None:
                 shown[key.removeprefix(self._prefix).decode(errors="replace")] = progress
         return shown
 
     async def change(self) -> None:
-        """Wait until something has changed."""
-        await self._mirror.change()
+        """Wait until something has changed since the last call, or at first since entering."""
+        await self.until(lambda: self.revision != self._reported)
+        self._reported = self.revision
 
 
 def _read(kv: KeyValue) -> Progress | None:

@@ -12,9 +12,8 @@ processes with the same address are one instance: the last to register has it.
 Cost: a lease, a put and a watch to register, one read to look up, a read and a watch to follow.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from ipaddress import ip_address
-from types import TracebackType
 from typing import Self
 
 import msgspec
@@ -22,14 +21,14 @@ import msgspec
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode, error_from
-from coord.protocol.model import KeyValue
-from coord.recipes.live import Live
+from coord.errors import ErrorCode, error_from
+from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE, encoded
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.parts.listing import Listing
 from coord.recipes.presence import Presence
+from coord.recipes.view import View
 
 PREFIX = "services/"
 WEIGHT_MAX = 1000
@@ -46,6 +45,8 @@ class Instance(msgspec.Struct, frozen=True):
 
 class Registry:
     """The services under one prefix. The keys are PREFIX + SERVICE/ADDRESS, the values JSON."""
+
+    _outlives_fork = True
 
     def __init__(self, client: SessionStore, prefix: Text = PREFIX) -> None:
         self._client = client
@@ -106,51 +107,36 @@ class Registry:
         return self._prefix + ops.text_bytes(service) + b"/"
 
 
-class Instances:
+class Instances(View):
     """The living instances of one service, kept up to date. Created by `Registry.follow`."""
 
     def __init__(self, client: KeyStore, prefix: bytes) -> None:
         self._listing: Listing[Instance] = Listing(decode)
-        self._live = Live(client, prefix, self._listing.take)
+        super().__init__(client, prefix)
         self._reported: tuple[Instance, ...] = ()
 
     @property
     def living(self) -> tuple[Instance, ...]:
         """The instances at `revision`, by address."""
+        self._notice_fork()
         return self._listing.items
 
-    @property
-    def revision(self) -> int:
-        """The revision of `living`."""
-        return self._live.revision
-
-    @property
-    def error(self) -> CoordError | None:
-        """Why changes cannot be seen at the moment, or None."""
-        return self._live.error
-
     async def __aenter__(self) -> Self:
-        await self._live.__aenter__()
-        self._reported = self._listing.reset(self._live.keys.values())
+        await super().__aenter__()
+        self._reported = self.living
         return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await self._live.__aexit__(kind, error, trace)
-
-    async def until(self, holds: Callable[[], bool]) -> None:
-        """Wait until `holds()` is true. It is called after every change."""
-        await self._live.until(holds)
 
     async def change(self) -> tuple[Instance, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
-        await self._live.until(lambda: self.living != self._reported)
+        await self.until(lambda: self.living != self._reported)
         self._reported = self.living
         return self.living
+
+    def _reset(self) -> None:
+        self._listing.reset(self._mirror.keys.values())
+
+    def _take(self, events: tuple[Event, ...]) -> None:
+        self._listing.take(events)
 
 
 def check_address(address: str) -> None:

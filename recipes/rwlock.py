@@ -28,7 +28,6 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import (
     Entered,
     is_place,
-    lease_name,
     line_of,
     nearest_ahead,
     read_first,
@@ -45,15 +44,25 @@ class RWLock:
 
     As with `Lock`, tasks that share a session share the hold, and each must release it.
 
+    Args:
+        client: sends the requests.
+        name: the name of the lock.
+        value: shown to others as the holder.
+        threads_share: threads that share a session share the hold too, as tasks do.
+
     Raises:
         Misuse: `coord.recipes.parts.line.line_of` refuses the name.
     """
 
-    def __init__(self, client: KeyStore, name: Text, value: Text = b"") -> None:
+    _outlives_fork = True
+
+    def __init__(
+        self, client: KeyStore, name: Text, value: Text = b"", *, threads_share: bool = False
+    ) -> None:
         self._client = client
         self._folder = line_of(name)
         self._value = ops.text_bytes(value)
-        self._holds = Holds(client)
+        self._holds = Holds(client, threads_share=threads_share)
 
     @warns_of_bare_ms
     async def read(
@@ -113,7 +122,7 @@ class RWLock:
         return await self._write(session, patient=False)
 
     async def _read(self, session: KeptLease, *, patient: bool) -> Hold | None:
-        if self._holds.has(session, self._folder + WRITE + lease_name(session.lease)):
+        if self._holds.has(session, self._folder + WRITE + self._name(session)):
             # A separate place could be behind a writer that waits for this session.
             return await self._write(session, patient=patient)
         excluding = self._folder + WRITE
@@ -152,11 +161,17 @@ class RWLock:
             await wait_in_line(self._client, session, place, excluding, blocks)
             return True
 
-        key = self._folder + kind + lease_name(session.lease)
+        key = self._folder + kind + self._name(session)
         return await self._holds.take(session, key, self._value, [read_first(excluding)], turn_come)
 
+    def _name(self, session: KeptLease) -> bytes:
+        return self._holds.place_name(session, self._folder + READ, self._folder + WRITE)
+
     async def _check_not_reading(self, session: KeptLease) -> None:
-        key = self._folder + READ + lease_name(session.lease)
+        key = self._folder + READ + self._name(session)
+        is_known = self._holds.thread is not None and not getattr(session, "_resume", False)
+        if is_known and not self._holds.has(session, key):
+            return  # a read could find the place that another thread takes meanwhile
         # The place of a cancelled read may still be there, and would be taken for a hold.
         await self._holds.settled(session, key)
         reading = await self._client.get(key)

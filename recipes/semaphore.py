@@ -47,6 +47,8 @@ class Semaphore:
         Misuse: the limit is out of range, or `coord.recipes.parts.line.line_of` refuses the name.
     """
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, name: Text, limit: int) -> None:
         if not 1 <= limit <= LIMIT_MAX:
             raise Misuse(f"limit {limit}; 1 to {LIMIT_MAX} are allowed", ErrorCode.INVALID_OPTION)

@@ -1,7 +1,7 @@
 """The blocking API, which runs the asyncio client on a background thread.
 
 Every method calls the asyncio method on that thread's event loop. Many threads may use one client
-at the same time. A client that was used does not work after a fork: the child must create its own.
+at the same time. In a forked child, it connects again; sessions and watches stay with the parent.
 """
 
 from __future__ import annotations
@@ -10,17 +10,21 @@ import atexit
 import functools
 import threading
 from collections.abc import Callable, Coroutine, Iterable
+from contextlib import AbstractContextManager
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack
+from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, cast
 
 from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import auth, factory, session, watch
 from coord.client import client as aio
 from coord.client.credentials import Access
 from coord.client.greenlets import new_caller
+from coord.client.locks import Held, block_locks
+from coord.client.ops import Text
 from coord.client.portal import Portal
 from coord.client.settings import BLOCKED_MS_MAX, ReadFrom
+from coord.process import forks as process
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -239,39 +243,31 @@ class Client:
     """
 
     def __init__(self, make: Callable[[], aio.Client]) -> None:
-        self._make = make
-        self._is_used = False
-        self._renewing = threading.Lock()
-        self._connect()
-        atexit.register(self.close)
-
-    def _connect(self) -> None:
-        thread = Portal()
+        self._is_closed = False
+        self._renewing: dict[int, threading.Lock] = {}  # by process: a fork may inherit a held one
+        self._thread = Portal(lambda: self._portal)
 
         async def made() -> aio.Client:
-            return await self._make()
+            return await make()
 
         try:
-            self._client = thread.run(made())
+            self._client = self._thread.run(made())
         except BaseException:
-            thread.stop()
+            self._thread.stop()
             raise
-        self._thread = thread
+        self._client._find_portal = self._thread.find_current
+        atexit.register(self.close)
 
     @property
     def _portal(self) -> Portal:
-        """The background thread, which is started or replaced if necessary."""
-        if not self._is_used:
-            self._begin()
-        return self._thread
-
-    def _begin(self) -> None:
-        """After a fork, reconnect if the client was not used before: then nothing is lost."""
-        if self._thread.is_inherited:
-            with self._renewing:
+        """The background thread. A forked child gets a new one, and connections of its own."""
+        if self._thread.is_inherited and not self._is_closed:
+            with self._renewing.setdefault(process.pid, threading.Lock()):
                 if self._thread.is_inherited:
-                    self._connect()
-        self._is_used = True
+                    process.keep_inherited(self._thread)
+                    self._client._leave_parent()
+                    self._thread = Portal(self._thread.find_current)
+        return self._thread
 
     def __enter__(self) -> Client:
         return self
@@ -287,7 +283,7 @@ class Client:
     def close(self) -> None:
         """End sessions, watches, connections and the thread. A second call has no effect."""
         atexit.unregister(self.close)
-        self._is_used = True
+        self._is_closed = True
         if self._thread.alive:
             self._thread.run(self._client.close())
             self._thread.stop()
@@ -360,6 +356,18 @@ class Client:
             resume=resume,
             blocked_ms_max=blocked_ms_max,
             patient=patient,
+        )
+
+    def lock(
+        self, name: Text, *, timeout: Duration | None = None, ttl: Duration = 10, value: Text = b""
+    ) -> AbstractContextManager[Held]:
+        """Return a lock that is held inside `with`; see `coord.aio.Client.lock`.
+
+        Only the thread that holds it can enter it again. Threads may share the returned object.
+        """
+        return cast(
+            "AbstractContextManager[Held]",
+            block_locks().ThreadLock(self._client, name, timeout, ttl, value),
         )
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Generator, Iterable
+from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
 from types import TracebackType
 from typing import Any, cast
@@ -17,13 +18,16 @@ from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.auth import Auth
 from coord.client.driver import Driver
+from coord.client.locks import Held, block_locks
 from coord.client.node_calls import NodeCalls
 from coord.client.ops import Text
+from coord.client.portal import Portal
 from coord.client.reserve import may_use_reserve
 from coord.client.session import Session
 from coord.client.settings import Settings, check_blocked
 from coord.client.watch import Watch
 from coord.errors import ErrorCode, NotDone, Refused
+from coord.process import forks as process
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
     ClaimReply,
@@ -73,6 +77,8 @@ class Client(NodeCalls):
         self._driver = Driver(settings)
         self._endpoints = settings.endpoints
         self._sessions: set[Session] = set()
+        self._settings = settings
+        self._find_portal: Callable[[], Portal] | None = None  # set by a blocking client
 
     def __await__(self) -> Generator[object, None, Client]:
         yield from self._driver.start().__await__()
@@ -458,6 +464,32 @@ class Client(NodeCalls):
         check_blocked(blocked_ms_max)
         return Session(self, ttl_ms, lease, on_lost, resume, blocked_ms_max, patient)
 
+    def lock(
+        self, name: Text, *, timeout: Duration | None = None, ttl: Duration = 10, value: Text = b""
+    ) -> AbstractAsyncContextManager[Held]:
+        """Return a lock that is held inside `async with`, under a lease of its own.
+
+        It excludes all other tasks, threads and processes, also those that use `coord.recipes.Lock`
+        with this name. Only the task that holds it can enter it again. It is released at the end of
+        the block; during an outage, as soon as the cluster is back.
+
+        Args:
+            name: the name of the lock.
+            timeout: longest wait; None for no limit.
+            ttl: how long it stays held after this process has died or was cut off.
+            value: shown to others as the holder.
+
+        Raises:
+            StillHeld: on entering; others held it until the deadline.
+            Unavailable: on entering; no member answered.
+            SessionLost: on leaving, unless the block raised; others may have held it meanwhile.
+            NotHolder: likewise; somebody deleted its key.
+        """
+        return cast(
+            "AbstractAsyncContextManager[Held]",
+            block_locks().TaskLock(self, name, timeout, ttl, value),
+        )
+
     # --- users ---
 
     @property
@@ -514,6 +546,11 @@ class Client(NodeCalls):
         )
 
     # --- what the face's own parts need ---
+
+    def _leave_parent(self) -> None:
+        """In a forked child, begin again without the parent's connections and sessions."""
+        process.keep_inherited(self._driver, self._sessions)
+        self._driver, self._sessions = Driver(self._settings), set()
 
     async def _prove(self) -> str:
         """Log in on a separate connection, even if it is not required; return the user."""

@@ -85,8 +85,10 @@ class _PortalTask(Generic[R]):
 class Portal:
     """A thread with an event loop that runs coroutines for other threads."""
 
-    def __init__(self) -> None:
+    def __init__(self, find_current: "Callable[[], Portal] | None" = None) -> None:
         refuse_eventlet()
+        self.find_current = find_current or (lambda: self)
+        """Returns the portal that stands for this one in this process, which may be a fork."""
         self._pid = process.pid
         self._loop = new_event_loop()
         self._caller = LoopCaller(self._loop)
@@ -120,6 +122,11 @@ class Portal:
         return process.pid != self._pid
 
     @property
+    def is_running_here(self) -> bool:
+        """Whether the caller runs on the loop."""
+        return asyncio._get_running_loop() is self._loop
+
+    @property
     def alive(self) -> bool:
         """Whether this process may still use it."""
         return self._caller.is_open
@@ -128,8 +135,10 @@ class Portal:
         """Run `work` on the loop and wait for it; an interrupt cancels it."""
         if not self.alive:
             work.close()
-            why = "belongs to the parent process" if self.is_inherited else "is closed"
-            raise Misuse(f"this client {why}; create a new one", ErrorCode.INVALID_OPTION)
+            why = (
+                "object belongs to the parent process" if self.is_inherited else "client is closed"
+            )
+            raise Misuse(f"this {why}; create a new one", ErrorCode.INVALID_OPTION)
         running = asyncio._get_running_loop()
         # The loop's thread would wait for work that only it can do.
         if running is self._loop:

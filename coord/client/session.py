@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any, Protocol
 
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.process import forks as process
 from coord.protocol.requests import LeaseGrantReply, LeaseKeepAliveReply, LeaseRevokeReply
 
 log = logging.getLogger("coord")
@@ -116,11 +117,17 @@ class Session:
         self.blocked_ms_max = blocked_ms_max
         self.patient = patient
         self._explain: Callable[[], str] = str  # set by the client that renews the lease
+        self._pid = process.pid
         self.lost = Lost(
-            lambda: self._open and client._has_ended(self.lease), lambda: self._explain()
+            lambda: self._open and (self._is_inherited or client._has_ended(self.lease)),
+            lambda: "it belongs to the parent process" if self._is_inherited else self._explain(),
         )
         self.shares: dict[bytes, Any] = {}
         """State that recipes keep about keys shared by tasks of this session."""
+
+    @property
+    def _is_inherited(self) -> bool:
+        return self._pid != process.pid
 
     def __await__(self) -> Generator[object, None, Session]:
         return self._start().__await__()
@@ -144,7 +151,7 @@ class Session:
         granted = await self._granted()
         self.lease = granted.lease
         self.ttl_ms = granted.ttl_ms
-        self._open = True
+        self._open, self._pid = True, process.pid
         self._client._start_renewing(self, sent_ms, self._lose)
         return self
 
@@ -171,7 +178,7 @@ class Session:
         If the cluster cannot be reached within a second, the lease expires by itself. No effect if
         already closed or lost.
         """
-        if not self._open:
+        if not self._open or self._is_inherited:
             return
         self._open = False
         self._client._release(self)

@@ -3,6 +3,12 @@
 import os
 
 pid = os.getpid()
+_inherited: list[object] = []
+
+
+def keep_inherited(*objects: object) -> None:
+    """Never collect objects of the parent: their finalizers would use its sockets and loops."""
+    _inherited.extend(objects)
 
 
 def _after_fork() -> None:

@@ -1,13 +1,17 @@
 """Hold: something held under a session, such as a lock, and its release.
 
 Shared by lock, read-write lock, semaphore and election. Tasks of one session can share a place in
-line: they are counted, and the key of the place is deleted when the last of them releases it. A
-cancelled wait leaves no key behind, even if the cluster cannot be reached at that moment.
+line: they are counted, and the key of the place is deleted when the last of them releases it.
+Threads have places of their own.
+
+A cancelled wait leaves no key behind, even if the cluster cannot be reached at that moment.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from types import TracebackType
@@ -21,11 +25,14 @@ from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.recipes.parts.line import Entered, Place, enter
+from coord.recipes.parts.line import ID_DIGITS, Entered, Place, enter, lease_name
+from coord.recipes.parts.threads import calling_thread
 from coord.recipes.parts.waits import until_gone, while_kept
 
 LEAVE_TIMEOUT_S = 0.5  # longest time a cancelled call waits for the deletion of its key
 RETRY_S = 0.2
+
+log = logging.getLogger("coord")
 
 TurnCome = Callable[[Entered], Awaitable[bool]]
 """Waits for the turn of a place. Returns False if it does not want to wait."""
@@ -34,8 +41,8 @@ TurnCome = Callable[[Entered], Awaitable[bool]]
 class Hold:
     """Something held until it is released, taken away or lost with the session.
 
-    `async with hold:` releases it at the end. If it was lost before that or cannot be released, it
-    raises an error, unless the block has already raised another one.
+    `async with hold:` releases it at the end; during an outage, as soon as the cluster is back. If
+    it was lost before that, it raises an error, unless the block has already raised another one.
     """
 
     def __init__(self, holds: Holds, session: KeptLease, place: Place) -> None:
@@ -98,10 +105,20 @@ class Hold:
     ) -> None:
         try:
             if not self._released:
-                await self.release()
+                await self._end()
         except NotDone:
             if error is None:
                 raise
+
+    async def _end(self) -> None:
+        """Release it now or, if the cluster does not confirm that, in the background."""
+        try:
+            await self.release()
+        except Unavailable as error:
+            await self.abandon()
+            if self._session.lost.is_set():
+                raise session_lost(self._session) from error
+            log.warning("%r is released when the cluster answers again: %s", self.key, error)
 
 
 def task_lock(hold: Hold) -> asyncio.Lock:
@@ -114,6 +131,7 @@ class _Share:
     """The tasks of one session that hold one place or wait for its turn."""
 
     users: int = 0
+    thread: object = None  # for which they act, if they are calls of a blocking recipe
     token: int = 0  # of the latest place with this key
     kept: int = 0  # token of a place that only its owner deletes, see `keep`
     turn: asyncio.Lock = attrs.field(factory=asyncio.Lock)  # one task enters or leaves at a time
@@ -128,9 +146,31 @@ class Holds:
     share the counts. Otherwise, each object has its own.
     """
 
-    def __init__(self, client: KeyStore) -> None:
+    def __init__(self, client: KeyStore, *, threads_share: bool = False) -> None:
         self.client = client
+        self._threads_share = threads_share
         self._alone: dict[bytes, _Share] = {}
+
+    @property
+    def thread(self) -> object:
+        """The calling thread if it needs a place of its own, else None."""
+        return None if self._threads_share else calling_thread.get()
+
+    def place_name(self, session: KeptLease, *folders: bytes) -> bytes:
+        """Return the end of the caller's keys in `folders`; pass it to `take` without an await.
+
+        It is the lease, unless another thread uses that. The line then orders the threads too.
+        """
+        usual, thread, shares = lease_name(session.lease), self.thread, self._shares(session)
+        if thread is None:
+            return usual
+
+        def users(name: bytes) -> set[object]:
+            found = (shares.get(folder + name) for folder in folders)
+            return {share.thread for share in found if share is not None and share.users}
+
+        own = hashlib.sha256(b"%s %d" % (usual, id(thread))).hexdigest()[:ID_DIGITS].encode()
+        return own if users(own) or users(usual) - {thread} else usual
 
     async def take(
         self,
@@ -166,6 +206,8 @@ class Holds:
         share = self._shares(session).setdefault(key, _Share())
         # Before the first await, so that a task that leaves meanwhile does not delete the place.
         share.users += 1
+        if share.users == 1:
+            share.thread = calling_thread.get()
         # Not cancelled with this task: a place can only be deleted reliably once it is known
         # whether it was created.
         entering = asyncio.ensure_future(self._enter(session, share, key, value, tuple(reads)))

@@ -13,6 +13,9 @@ from coord.client.loop_caller import LoopCaller
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
+calling_thread = contextvars.ContextVar[threading.Thread | None]("calling_thread", default=None)
+"""The thread that waits for the running call of a blocking recipe."""
+
 
 def is_async(function: Callable[..., object]) -> bool:
     """Tell whether a function, or the `__call__` of an object, is an `async def`."""

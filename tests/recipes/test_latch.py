@@ -60,7 +60,7 @@ async def test_what_a_callback_raises_is_told_to_who_waits() -> None:
         raise LookupError
 
     client = LocalCluster().client()
-    latch = Latch(client, "o/", on_leading=fail)
+    latch = Latch(client, "o/", on_leading=fail, stop_on_error=True)
     with pytest.raises(LookupError):
         async with latch:
             await latch.wait()

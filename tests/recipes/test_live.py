@@ -9,7 +9,7 @@ from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Unavailable, error_from
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, RangeReply
-from coord.recipes import live as live_module
+from coord.recipes import view
 from coord.recipes.live import Live
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
@@ -45,7 +45,7 @@ class SometimesAway(LocalClient):
 
 @in_loop
 async def _outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(live_module, "RETRY_S", 0.001)
+    monkeypatch.setattr(view, "RETRY_S", 0.001)
     cluster = LocalCluster()
     client = SometimesAway(cluster)
     async with Live(client, "c/") as live:
@@ -92,12 +92,14 @@ async def test_whoever_waits_is_told_that_another_cluster_has_taken_the_place() 
 
 
 @in_loop
-async def test_a_step_that_cannot_be_taken_is_told_to_who_waits() -> None:
+async def test_a_callback_that_raises_does_not_stop_it() -> None:
     def refuse(events: tuple[Event, ...]) -> None:
         raise LookupError
 
     client = LocalCluster().client()
     async with Live(client, "c/", refuse) as live:
         await client.put("c/a")
-        with pytest.raises(LookupError):
-            await live.until(lambda: False)
+        await live.until(lambda: b"c/a" in live.keys)
+        await client.put("c/b")
+        await live.until(lambda: b"c/b" in live.keys)
+        assert live.error is None

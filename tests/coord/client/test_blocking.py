@@ -190,11 +190,15 @@ def in_child(work: Callable[[], object]) -> object:
 
 
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
-def test_a_client_that_was_used_is_refused_in_a_forked_child() -> None:
+def test_a_forked_child_connects_again_and_leaves_the_sessions_to_its_parent() -> None:
     client, _ = connected()
     with client:
         client.put("k")
-        assert in_child(lambda: client.put("k")) == "Misuse"
+        session, watch = client.session(), client.watch("k")
+        assert in_child(lambda: client.put("k").revision) == "3"
+        assert in_child(session.lost.is_set) == "True"
+        assert in_child(watch.take) == "Misuse"
+        assert not session.lost.is_set()
         assert in_child(lambda: client.close()) == "None"
         client.put("k")
 

@@ -1,0 +1,204 @@
+"""The lock of `client.lock`: a hold that belongs to its block, under a lease of its own."""
+
+import asyncio
+import logging
+import threading
+from contextvars import ContextVar
+
+from coord.aliases import Duration, required, to_ms
+from coord.client import ops
+from coord.client.client import Client
+from coord.client.ops import Text
+from coord.client.session import Session
+from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.process import forks as process
+from coord.protocol.requests import Compare
+from coord.recipes.errors import NotHolder, SessionLost, session_lost
+from coord.recipes.lock import Lock
+from coord.recipes.parts.hold import Hold
+from coord.recipes.parts.waits import check_timeout, within
+
+CONFIRM_S = 1.0  # how long the end of a block waits for the cluster
+RETRY_S = 0.2
+
+log = logging.getLogger("coord")
+
+_Owner = tuple[int, threading.Thread, "asyncio.Task[object] | None"]
+
+
+def _caller() -> _Owner:
+    task = asyncio.current_task() if asyncio._get_running_loop() else None
+    return process.pid, threading.current_thread(), task
+
+
+class Block:
+    """One hold, and how many nested blocks are inside it; see `coord.client.locks.Held`."""
+
+    def __init__(
+        self, lock: tuple[Client, bytes], owner: _Owner, hold: Hold, kept: Session
+    ) -> None:
+        self.lock, self.owner, self.hold, self.session = lock, owner, hold, kept
+        self.depth = 0
+
+    @property
+    def token(self) -> int:
+        """The fencing token."""
+        return self.hold.token
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease has ended or is in doubt."""
+        return not self.depth or self.session.lost.is_set()
+
+    def guard(self) -> Compare:
+        """Return the condition that makes a transaction fail once the lock is no longer held."""
+        return self.hold.guard()
+
+
+# The owner alone is not enough: a thread of a pool may begin a block for one request, as a
+# dependency of FastAPI does, and then serve another request in another context.
+_entered = ContextVar[tuple[Block, ...]]("entered_locks", default=())
+_freeing: set[asyncio.Task[None]] = set()
+
+
+class _BlockLock:
+    """What is the same for tasks and threads. Any number of them may share an object."""
+
+    def __init__(
+        self, client: Client, name: Text, timeout: Duration | None, ttl: Duration, value: Text
+    ) -> None:
+        self._client = client
+        self._lock = Lock(client, name, value)
+        self._identity = (client, ops.key_bytes(name))
+        self._timeout_ms = to_ms("timeout", timeout, None)
+        check_timeout(self._timeout_ms)
+        self._ttl_ms = int(required("ttl", to_ms("ttl", ttl, None)))
+        self._open: list[Block] = []
+
+    def _held_by(self, owner: _Owner) -> Block | None:
+        # A thread that holds it outside any task holds it for the event loops that it runs.
+        owners = (owner, (*owner[:2], None))
+        for block in _entered.get():
+            if block.depth and block.lock == self._identity and block.owner in owners:
+                if block.is_lost:
+                    raise session_lost(block.session)
+                return block
+        return None
+
+    def _begin(self, block: Block) -> Block:
+        if not block.depth:
+            _entered.set((*(each for each in _entered.get() if each.depth), block))
+        block.depth += 1
+        self._open.append(block)
+        return block
+
+    def _end(self) -> Block | None:
+        """Leave a block. Return it if it has to be released now."""
+        owner, blocks = _caller(), self._open[::-1]
+        if not blocks:
+            raise Misuse("this lock was not entered", ErrorCode.INVALID_OPTION)
+        block = next((each for each in blocks if each.owner == owner), blocks[-1])
+        self._open.remove(block)
+        block.depth -= 1
+        return None if block.depth or block.owner[0] != process.pid else block
+
+    async def _acquire(self, owner: _Owner) -> Block:
+        return await within(self._timeout_ms, self._wait_in_line(owner))
+
+    async def _wait_in_line(self, owner: _Owner) -> Block:
+        while True:
+            session = await self._client.session(ttl_ms=self._ttl_ms)
+            try:
+                return Block(self._identity, owner, await self._lock.acquire(session), session)
+            except SessionLost:
+                self._free(session)  # and wait again, at the end of the line
+            except BaseException:
+                self._free(session)
+                raise
+
+    async def _release(self, block: Block, *, is_quiet: bool) -> None:
+        lost = session_lost(block.session) if block.session.lost.is_set() else None
+        try:
+            if lost is not None:
+                raise lost
+            async with asyncio.timeout(CONFIRM_S):
+                reply = await self._client.txn([block.guard()], [ops.delete(block.hold.key)])
+            if not reply.succeeded:
+                raise NotHolder
+        except (TimeoutError, Unavailable, MaybeDone):
+            log.warning("%r is released when the cluster answers again", block.hold.key)
+        except (SessionLost, NotHolder):
+            if not is_quiet:
+                raise
+        finally:
+            self._free(block.session)
+
+    def _free(self, session: Session) -> None:
+        """Stop renewing, so that it ends whatever happens, and revoke it to end it sooner."""
+        session.suspend()
+        task = asyncio.create_task(self._revoke(session.lease))
+        _freeing.add(task)
+        task.add_done_callback(_freeing.discard)
+
+    async def _revoke(self, lease: int) -> None:
+        while True:
+            try:
+                await self._client.revoke(lease)
+                return
+            except CoordError as error:
+                may_pass = isinstance(error, Unavailable | MaybeDone)
+                if not may_pass or error.code is ErrorCode.STOPPING:
+                    return  # it has ended, or ends by itself
+            await asyncio.sleep(RETRY_S)
+
+
+class TaskLock(_BlockLock):
+    """The lock of an asyncio client."""
+
+    async def __aenter__(self) -> Block:
+        owner = _caller()
+        return self._begin(self._held_by(owner) or await self._acquire(owner))
+
+    async def __aexit__(self, kind: object, error: object, trace: object) -> None:
+        if (block := self._end()) is not None:
+            await self._release(block, is_quiet=error is not None)
+
+
+class ThreadLock(_BlockLock):
+    """The lock of a blocking client."""
+
+    def __enter__(self) -> Block:
+        assert self._client._find_portal is not None
+        owner, portal = _caller(), self._client._find_portal()
+        if (held := self._held_by(owner)) is not None:
+            return self._begin(held)
+        taken: list[Block] = []
+
+        async def acquire() -> None:
+            taken.append(await self._acquire(owner))
+
+        def give_back() -> None:
+            for block in taken:
+                self._free(block.session)
+
+        try:
+            portal.run(acquire())
+        except BaseException:  # Ctrl-C, or the time limit of a job, just as the turn came
+            portal.call_soon(give_back)
+            raise
+        return self._begin(taken[0])
+
+    def __exit__(self, kind: object, error: object, trace: object) -> None:
+        assert self._client._find_portal is not None
+        if (block := self._end()) is None:
+            return
+        portal = self._client._find_portal()
+        if not portal.alive:
+            if error is None:
+                raise SessionLost("the client was closed inside the block, which freed the lock")
+            return
+        try:
+            portal.run(self._release(block, is_quiet=error is not None))
+        except BaseException:  # it may have been interrupted before it began
+            portal.call_soon(self._free, block.session)
+            raise

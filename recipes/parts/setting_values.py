@@ -1,0 +1,84 @@
+"""The values of settings: from the text that people type to the declared type, and back."""
+
+from collections.abc import Iterator
+from pathlib import PurePath
+from typing import Any
+
+import msgspec
+
+from coord.client import ops
+from coord.recipes.parts.decoding import UNREADABLE
+
+_WORDS: dict[str, bool | None] = {
+    **dict.fromkeys(("true", "t", "yes", "y", "on", "enabled"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "off", "disabled"), False),
+    **dict.fromkeys(("none", "null", ""), None),
+}
+
+
+def parse(raw: bytes, kind: Any) -> Any:
+    """Return a stored value as `kind`: the first of its readings that has that type.
+
+    Raises:
+        ValueError: it does not have that type; the message says why.
+    """
+    if kind is bytes:
+        return raw
+    text = raw.decode()
+    if kind is str:
+        return text
+    errors = []
+    for reading in _readings(text):
+        try:
+            return msgspec.convert(reading, kind, strict=False, dec_hook=_custom)
+        except Exception as error:  # noqa: BLE001 - the checks of a class may raise anything
+            errors.append(error)
+    first = errors[0]
+    why = str(first) if isinstance(first, ValueError) else f"{type(first).__name__}: {first}"
+    raise ValueError(why) from first
+
+
+def to_bytes(value: object) -> bytes:
+    """Return a value in its stored form: text and paths as they are, everything else as JSON.
+
+    Raises:
+        TypeError: it has no such form.
+    """
+    if isinstance(value, PurePath):
+        value = str(value)
+    if isinstance(value, str | bytes):
+        return ops.text_bytes(value)
+    return msgspec.json.encode(value, enc_hook=_plain)
+
+
+def _readings(text: str) -> Iterator[object]:
+    try:
+        yield msgspec.json.decode(text)
+    except UNREADABLE:
+        yield text  # for example a date or an address, which people write without quotes
+    else:
+        if not text.lstrip().startswith(("[", "{", '"')):
+            yield text  # a name or a path that looks like a number
+    if (word := text.strip().lower()) in _WORDS:
+        yield _WORDS[word]
+
+
+def _custom(kind: Any, value: object) -> object:
+    if hasattr(kind, "model_validate_json"):  # Pydantic
+        return kind.model_validate_json(msgspec.json.encode(value))
+    if isinstance(kind, type) and issubclass(kind, PurePath):
+        if not isinstance(value, str) or not value:
+            raise ValueError("Expected a path")
+        return kind(value)
+    raise TypeError(f"a setting cannot have the type {kind!r}")
+
+
+def _plain(value: Any) -> object:
+    if isinstance(value, PurePath):
+        return str(value)
+    if not hasattr(value, "model_dump_json"):
+        raise TypeError(f"a setting cannot have the type {type(value).__name__}")
+    text = value.model_dump_json(by_alias=True, round_trip=True)
+    if value.model_validate_json(text).model_dump() != value.model_dump():  # secrets become stars
+        raise TypeError(f"this {type(value).__name__} changes when it is written as JSON")
+    return msgspec.Raw(text)

@@ -1,0 +1,230 @@
+"""View: the one mechanism under every local copy that is kept up to date in the background.
+
+The invariant: a view is current, or its `error` says why not and the log has said so. Nothing but
+the end of its client stops it: no outage, no value, no callback and no fork.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import timedelta
+from types import TracebackType
+from typing import Self
+
+from coord.client import ops
+from coord.client.ops import Text
+from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
+from coord.process import forks as process
+from coord.protocol.model import Event, KeyValue
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.interfaces import KeyStore
+
+RETRY_S = 0.2
+STALE_S = 5.0  # members send news every second, and an election takes about two
+FIRST_READ_S = 2.0  # how long a view that has old contents waits for new ones
+_FINAL = (ErrorCode.STOPPING, ErrorCode.WRONG_CLUSTER)
+_FORKED = "an asyncio view does not follow in a forked process; open a new one there"
+
+log = logging.getLogger("coord")
+
+
+class View:
+    """A local copy of keys that follows them inside `async with`, and knows when it is stale."""
+
+    _outlives_fork = True
+
+    def __init__(self, client: KeyStore, key: Text, *, prefix: bool = True) -> None:
+        self._store = client
+        self._mirror = Mirror(client, key, prefix=prefix)
+        self._label = f"{type(self).__name__} of {ops.key_bytes(key).decode(errors='replace')!r}"
+        self._moved = asyncio.Event()
+        self._tried = asyncio.Event()  # the first read has succeeded or failed
+        self._task: asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._failure: CoordError | None = None
+        self._has_warned = False
+        self._task_pid = 0
+        self._pid = 0  # of the process in which reads need no more care; 0 while it is not open
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which changes are known."""
+        self._notice_fork()
+        return self._mirror.revision
+
+    @property
+    def staleness(self) -> timedelta:
+        """How long ago the cluster was last heard from; normally below about a second."""
+        self._notice_fork()
+        return self._mirror.staleness
+
+    @property
+    def error(self) -> CoordError | None:
+        """Why the contents may be out of date, or None. Five seconds without news are an error."""
+        self._notice_fork()
+        return self._why_stale()
+
+    async def until(self, holds: Callable[[], bool]) -> None:
+        """Wait until `holds()` is true. It is called after every change, also that of `error`.
+
+        Raises:
+            Misuse: the view is not open, or the store belongs to another cluster now.
+            Unavailable: the client was closed.
+        """
+        while not holds():
+            if self._task is None or self._task_pid != process.pid:
+                raise Misuse(f"{self._label} is not open in this process", ErrorCode.INVALID_OPTION)
+            if self._task.done():
+                self._task.result()
+            await self._moved.wait()
+
+    async def __aenter__(self) -> Self:
+        await self._mirror.__aenter__()
+        self._reset()
+        self._start(None)
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        task, self._task, self._pid = self._task, None, 0
+        self._failure = Unavailable(f"{self._label} is closed", ErrorCode.STOPPING)
+        if task is None or self._task_pid != process.pid:
+            return
+        task.cancel()
+        await asyncio.wait((task,))
+        await self._mirror.__aexit__(kind, error, trace)
+
+    # --- for the kinds of views ---
+
+    @property
+    def _keys(self) -> Mapping[bytes, KeyValue]:
+        self._notice_fork()
+        return self._mirror.keys
+
+    def _reset(self) -> None:
+        """Derive everything from the keys of the mirror."""
+
+    def _take(self, events: tuple[Event, ...]) -> None:
+        """Handle changes that the mirror has just applied."""
+
+    def _start(self, failure: CoordError | None) -> None:
+        """Follow in the background. With a `failure`, the mirror has yet to be read."""
+        self._failure, self._has_warned = failure, False
+        self._moved, self._tried = asyncio.Event(), asyncio.Event()
+        self._task_pid = process.pid
+        self._pid = self._pid or process.pid
+        self._task = asyncio.create_task(self._follow(), name="live view")
+        self._task.add_done_callback(self._ended)
+
+    async def _first_read(self) -> None:
+        """Wait briefly for the first read after `_start`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_READ_S):
+                await self._tried.wait()
+        self._report()
+
+    # --- following ---
+
+    async def _follow(self) -> None:
+        self._watch_clock()
+        while True:
+            try:
+                events = await self._mirror._next()
+            except CoordError as error:
+                self._failure = error
+                self._tried.set()
+                if error.code is not ErrorCode.STOPPING:
+                    self._report()
+                if error.code in _FINAL:
+                    raise
+                await asyncio.sleep(RETRY_S)
+                continue
+            self._failure = None
+            try:
+                if events:
+                    self._take(events)
+            except Exception:
+                log.exception("%s could not handle a change, and goes on", self._label)
+            self._tried.set()
+            if self._has_warned:
+                self._report()
+            self._wake()
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        error = None if task.cancelled() else task.exception()
+        if error is not None and not isinstance(error, CoordError):
+            self._failure = Unavailable(f"it has stopped following: {error!r}")
+            self._report()
+        self._wake()
+
+    def _wake(self) -> None:
+        self._moved.set()
+        self._moved = asyncio.Event()
+
+    def _watch_clock(self) -> None:
+        """Notice silence: in an outage, a watch raises nothing."""
+        if self._timer is not None:
+            self._report()
+        if self._mirror._hears_news:
+            self._timer = asyncio.get_running_loop().call_later(STALE_S / 5, self._watch_clock)
+
+    def _why_stale(self) -> CoordError | None:
+        if self._failure is not None:
+            return self._failure
+        silent_s = self._mirror.staleness.total_seconds()
+        if silent_s < STALE_S:
+            return None
+        return Unavailable(f"no news from the cluster for {silent_s:.0f} s", ErrorCode.TIMED_OUT)
+
+    def _report(self) -> None:
+        """Log the beginning and the end of staleness, once each."""
+        error = self._why_stale()
+        if self._has_warned == (error is not None):
+            return
+        self._has_warned = error is not None
+        if error is None:
+            log.info("%s is current again", self._label)
+        else:
+            log.warning("%s may be out of date: %s", self._label, error)
+        self._wake()
+
+    # --- forks ---
+
+    def _notice_fork(self) -> None:
+        """Follow again if this is a forked child. Every read calls this first, on any thread."""
+        if self._pid in (process.pid, 0):
+            return
+        find_portal = getattr(self._store, "_find_portal", None)
+        portal = None if find_portal is None else find_portal()
+        if portal is None or not portal.alive:
+            self._pid, self._failure = process.pid, Misuse(_FORKED, ErrorCode.INVALID_OPTION)
+            log.warning("%s may be out of date: %s", self._label, _FORKED)
+        elif portal.is_running_here:  # in a callback, which cannot wait
+            self._restart()
+        else:
+            portal.run(self._follow_again())
+
+    async def _follow_again(self) -> None:
+        self._restart()
+        await self._first_read()
+        self._pid = self._pid and process.pid
+
+    def _restart(self) -> None:
+        if self._task_pid != process.pid:
+            process.keep_inherited(dict(vars(self)), dict(vars(self._mirror)))
+            self._timer = None
+            self._mirror._assume(self._mirror.keys)
+            self._start(Unavailable("it has not been read since the fork"))
+            self._forked()
+
+    def _forked(self) -> None:
+        """Take over in a child. The fork may have come in the middle of `_take`."""
+        self._reset()
