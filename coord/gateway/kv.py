@@ -17,7 +17,7 @@ class KV:
     async def range(self, request: Message, caller: Caller) -> Message:
         """Read a key or a range."""
         txn.check_range(request)
-        reply = await read_all(request, caller.client)
+        reply = await read_all(request, caller.client, caller.member.revision)
         return txn.range_response(reply, caller.member.header(reply.revision))
 
     async def put(self, request: Message, caller: Caller) -> Message:
