@@ -11,16 +11,20 @@ so calls must be able to fail. Balancers do not share what they know of failures
 Cost: choosing needs no request. The list costs one read and one watch.
 """
 
+import inspect
+import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
 from enum import Enum
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from coord.aliases import Duration, to_seconds
-from coord.errors import ErrorCode, Unavailable
+from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.recipes.parts.call_failures import Failure, failure_of
 from coord.recipes.registry import Instance
 
+T = TypeVar("T")
 PAUSE_S = 5.0
 
 
@@ -42,10 +46,10 @@ class Listed(Protocol):
 
 
 class Balancer:
-    """Distributes calls over a live list of instances.
+    """Distributes calls over a live list of instances. Threads and tasks may share it.
 
     Args:
-        instances: the result of `Registry.follow`, already entered.
+        instances: the result of `Registry.follow` or `blocking.Registry.follow`, already entered.
         policy: how to choose.
         pause_s: how long a failed instance is paused, in seconds.
         now_s: a monotonic clock.
@@ -70,6 +74,7 @@ class Balancer:
         self._credit: dict[str, int] = {}
         self._last_turn: dict[str, int] = {}
         self._turns = 0
+        self._choosing = threading.RLock()
         self._paused_until_s: dict[str, float] = {}
 
     def pick(self) -> Instance:
@@ -78,7 +83,11 @@ class Balancer:
         Raises:
             Unavailable: no instance is listed.
         """
-        able = self._able()
+        living = self._instances.living  # outside the lock, as it may wait for the client's thread
+        with self._choosing:
+            return self._choose(self._able(living, ()))
+
+    def _choose(self, able: tuple[Instance, ...]) -> Instance:
         self._turns += 1
         match self._policy:
             case Policy.ROUND_ROBIN:
@@ -94,44 +103,108 @@ class Balancer:
     def calling(self) -> Iterator[Instance]:
         """Choose an instance for a `with` block, and count a call in progress during the block.
 
-        If the block raises OSError, TimeoutError or Unavailable, the instance counts as failed. The
-        error is passed on.
+        If the block raises a connection error or a timeout of httpx, Requests, aiohttp, gRPC or the
+        standard library, the instance is paused. An error that the instance has answered, such as
+        a 404, does not pause it. Every error is passed on.
 
         Raises:
             Unavailable: no instance is listed.
         """
-        chosen = self.pick()
-        self._busy[chosen.address] = self._busy.get(chosen.address, 0) + 1
+        with self._calling(self._instances.living, set()) as chosen:
+            yield chosen
+
+    def call(
+        self, request: Callable[[Instance], T], *, idempotent: bool = False, max_attempts: int = 3
+    ) -> T:
+        """Return `request(instance)`; if no connection was made, try another instance.
+
+        Args:
+            request: makes one request to the instance that it is given.
+            idempotent: the request may take effect twice. It is then also repeated after a timeout
+                or a broken connection.
+            max_attempts: how many different instances are tried at most.
+
+        Raises:
+            Unavailable: no instance is listed.
+            Exception: the error of the last attempt.
+        """
+        tried: set[str] = set()
+        living = self._instances.living
+        while True:
+            try:
+                with self._calling(living, tried) as chosen:
+                    result = request(chosen)
+            except Exception as error:
+                living = self._instances.living
+                if not _may_repeat(error, idempotent, max_attempts, tried, living):
+                    raise
+                continue
+            if inspect.iscoroutine(result):
+                result.close()
+                detail = "the request is asynchronous; use `await balancer.call_async(...)`"
+                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            return result
+
+    async def call_async(
+        self,
+        request: Callable[[Instance], Awaitable[T]],
+        *,
+        idempotent: bool = False,
+        max_attempts: int = 3,
+    ) -> T:
+        """Like `call`, for a request that is awaited."""
+        tried: set[str] = set()
+        living = self._instances.living
+        while True:
+            try:
+                with self._calling(living, tried) as chosen:
+                    return await request(chosen)
+            except Exception as error:
+                living = self._instances.living
+                if not _may_repeat(error, idempotent, max_attempts, tried, living):
+                    raise
+
+    @contextmanager
+    def _calling(self, living: tuple[Instance, ...], tried: set[str]) -> Iterator[Instance]:
+        with self._choosing:
+            chosen = self._choose(self._able(living, tried))
+            self._busy[chosen.address] = self._busy.get(chosen.address, 0) + 1
+        tried.add(chosen.address)
         try:
             yield chosen
-        except (OSError, Unavailable):
-            self.failed(chosen)
+        except Exception as error:
+            if failure_of(error) is not Failure.NONE:
+                self.failed(chosen)
             raise
         finally:
-            self._busy[chosen.address] -= 1
-            if not self._busy[chosen.address]:
-                del self._busy[chosen.address]
+            with self._choosing:
+                self._busy[chosen.address] -= 1
+                if not self._busy[chosen.address]:
+                    del self._busy[chosen.address]
 
     def failed(self, instance: Instance) -> None:
         """Pause an instance, because a call to it has failed."""
-        self._paused_until_s[instance.address] = self._now_s() + self._pause_s
+        with self._choosing:
+            self._paused_until_s[instance.address] = self._now_s() + self._pause_s
 
     @property
     def paused(self) -> tuple[str, ...]:
         """The addresses of the instances that are paused now."""
         now_s = self._now_s()
-        return tuple(sorted(a for a, end_s in self._paused_until_s.items() if end_s > now_s))
+        with self._choosing:
+            return tuple(sorted(a for a, end_s in self._paused_until_s.items() if end_s > now_s))
 
     def busy(self, instance: Instance) -> int:
         """Return how many calls of this balancer to an instance are in progress."""
         return self._busy.get(instance.address, 0)
 
-    def _able(self) -> tuple[Instance, ...]:
-        living = self._instances.living
+    def _able(self, living: tuple[Instance, ...], tried: Collection[str]) -> tuple[Instance, ...]:
         if living is not self._seen:
             self._forget_gone(living)
         if not living:
             raise Unavailable("no instance is listed", ErrorCode.KEY_NOT_FOUND)
+        if tried:
+            living = tuple(each for each in living if each.address not in tried)
         if not self._paused_until_s:
             return living
         paused = frozenset(self.paused)
@@ -164,3 +237,11 @@ class Balancer:
         chosen = max(able, key=lambda each: self._credit[each.address])
         self._credit[chosen.address] -= turn
         return chosen
+
+
+def _may_repeat(
+    error: Exception, idempotent: bool, most: int, tried: set[str], living: tuple[Instance, ...]
+) -> bool:
+    failure = failure_of(error)
+    is_safe = failure is Failure.NOT_SENT or (idempotent and failure is Failure.BROKEN)
+    return is_safe and len(tried) < most and any(each.address not in tried for each in living)
