@@ -177,6 +177,12 @@ class BlobStore:
                     continue  # another process was faster
         return deleted
 
+    def _abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
+        """End the unfinished uploads of killed writers, which S3 keeps but does not list."""
+        if isinstance(self._objects, _Remote):
+            with self._reaching():
+                self._objects.abort_uploads(start, is_unwanted)
+
     @contextmanager
     def _opened(self, name: str) -> Iterator[BinaryIO]:
         if "/" in name or "\\" in name:
@@ -215,12 +221,12 @@ class BlobStore:
 
 
 @contextmanager
-def replacing(path: Path, mode: int | None = None) -> Iterator[BinaryIO]:
+def replacing(path: Path, mode: int | None = None, draft: Path | None = None) -> Iterator[BinaryIO]:
     """Open a draft that durably replaces `path` at the end of the block, unless that raises.
 
     A file that is replaced keeps its mode; a new one gets `mode`, else that of the umask.
     """
-    draft = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
+    draft = draft or path.with_name(f"{path.name}.{secrets.token_hex(4)}")
     with suppress(FileNotFoundError):
         mode = path.stat().st_mode & 0o777
     try:
@@ -315,6 +321,18 @@ class _Remote:
 
     def names(self) -> Iterator[str]:
         return (path.rpartition("/")[2] for path in self._system.find(self._root, maxdepth=1))
+
+    def abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
+        system = self._system
+        if not hasattr(system, "call_s3"):
+            return
+        bucket, prefix, _ = system.split_path(f"{self._root}/{start}")
+        found = system.call_s3("list_multipart_uploads", Bucket=bucket, Prefix=prefix)
+        for upload in found.get("Uploads", ()):
+            if is_unwanted(upload["Key"].rpartition("/")[2]):
+                with suppress(FileNotFoundError):  # another process was faster
+                    which = {"Key": upload["Key"], "UploadId": upload["UploadId"]}
+                    system.call_s3("abort_multipart_upload", Bucket=bucket, **which)
 
     def stored_s(self, name: str) -> float:
         return float(self._system.modified(f"{self._root}/{name}").timestamp())

@@ -26,6 +26,7 @@ from typing import Any, NoReturn, TypeVar, cast
 from attrs import field, frozen
 
 from coord.client import ops
+from coord.client.client import Client
 from coord.client.ops import Text
 from coord.client.shield import outlasting
 from coord.client.tasks import unless
@@ -40,7 +41,7 @@ from coord.recipes.parts.build_results import BuildResults, decode_blob, encode_
 from coord.recipes.parts.hold import task_lock
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.threads import calls_in_thread, in_thread, is_async
-from coord.recipes.parts.waits import pause_before_retry, while_kept
+from coord.recipes.parts.waits import pause_before_retry, through_outages, while_kept
 
 T = TypeVar("T")
 RETRY_S = 0.2
@@ -58,10 +59,10 @@ class Built:
     """A published result.
 
     Attributes:
-        value: the result; empty if it was asked for as a file.
+        value: the result; empty if it was asked for with `into`. For a folder, a tar archive.
         revision: the revision of its publication. Pass it as `after` for the next version.
         version: 1 for the first result of the build, 2 for the next, and so on.
-        path: the file with the result, if it was asked for with `into`.
+        path: the file or folder with the result, if it was asked for with `into`.
     """
 
     value: bytes = field(repr=_shown)
@@ -76,6 +77,7 @@ class _Publication:
 
     kv: KeyValue
     blob: Blob | None
+    is_folder: bool
 
 
 Result = Text | PathLike[str]
@@ -103,6 +105,7 @@ class Build:
         self.key: bytes = prefix + b"result"
         """The key of the result, or of its location if it is large."""
         self._blob_key = prefix + b"blob"
+        self._folder_key = prefix + b"folder"
         self._election = Election(client, prefix + b"line/")
         self._has_blobs = blobs is not None
         self._results = BuildResults(prefix, blobs)
@@ -123,8 +126,9 @@ class Build:
 
         Args:
             after: wait for a version published after this revision, such as `built.revision`.
-            into: write the result to this file instead of returning it, in constant memory. The
-                file is replaced at once, after the result has been checked, and keeps its mode.
+            into: write the result to this file or folder instead of returning it, in constant
+                memory. It is replaced as a whole and at once, after the result has been checked,
+                and keeps its mode. If it has this result already, nothing is fetched.
 
         Raises:
             Undecodable: a large result is damaged or has been deleted.
@@ -138,7 +142,7 @@ class Build:
     @calls_in_thread
     async def take_part(
         self,
-        session: KeptLease,
+        session: KeptLease | None,
         compute: Callable[[Leadership], Result | Awaitable[Result]],
         name: Text = b"",
         *,
@@ -148,9 +152,11 @@ class Build:
         """Return the result: computed here if this session is elected, else received.
 
         Args:
-            session: the session of this participant.
-            compute: returns the result as text, bytes or the `Path` of a file, which it leaves in
-                place; above 1 MiB, the build needs `blobs`. If the leadership ends first, an
+            session: the session of this participant. With None, the call has a patient one of its
+                own. Under a patient session, it outlasts any outage of the cluster.
+            compute: returns the result as text, bytes or the `Path` of a file or folder, which it
+                leaves in place; above 1 MiB, the build needs `blobs`.
+                If the leadership ends first, an
                 `async def` is cancelled. A plain `def` runs on a thread of its own and cannot be
                 cancelled: it may ask `leadership.has_ended()`, and its result is then dropped.
             name: shown to others as the one who computes.
@@ -164,6 +170,9 @@ class Build:
             Exception: any error of `compute`; the next in line then tries.
         """
         ops.natural(after=after)
+        if session is None:
+            async with cast("Client", self._client).session(patient=True) as own:
+                return await self.take_part(own, compute, name, after=after, into=into)
         tokens: list[int] = []
         leading = partial(self._lead, session, compute, name, after, tokens)
         found = await while_kept(session, self._race(after, leading))
@@ -195,7 +204,7 @@ class Build:
             while self._abandoned:
                 await asyncio.wait(self._abandoned)
             try:
-                hold = await self._election.hold(session, name)
+                hold = await through_outages(session, partial(self._election.hold, session, name))
             except MaybeDone:
                 continue  # the next attempt finds the place in line
             leadership = Leadership(self._client, session, hold.key, hold.token)
@@ -214,25 +223,29 @@ class Build:
         self, leadership: Leadership, compute: Compute, after: int, tokens: list[int]
     ) -> _Publication:
         # The previous leader may have published. This read is later than its end.
-        found, revision = await self._newest()
+        found, revision = await through_outages(leadership._session, self._newest)
         if found is not None and found.kv.mod_revision > after:
             return found
         if after > revision:  # no version that is published now would be new enough
             detail = f"after {after} is in the future: the cluster is at revision {revision}"
             raise Misuse(f"{detail}; pass that of `Build.revision()`", ErrorCode.INVALID_OPTION)
         tokens.append(leadership.token)
-        result = await _while_leading(leadership, self._result_of(leadership, compute))
-        return await self._publish(leadership, result, after)
+        result, is_folder = await _while_leading(leadership, self._result_of(leadership, compute))
+        return await self._publish(leadership, result, is_folder, after)
 
-    async def _result_of(self, leadership: Leadership, compute: Compute) -> bytes | Blob:
+    async def _result_of(
+        self, leadership: Leadership, compute: Compute
+    ) -> tuple[bytes | Blob, bool]:
+        """Return the stored result, and whether it is a folder."""
         await self._tidy(leadership.token)  # leaders that die one by one must not fill the store
         made = compute(leadership) if is_async(compute) else await self._call(compute, leadership)
         if inspect.isawaitable(made):
             made = await made
         result = _checked_result(made)
         if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
-            return result
-        return await _transfer(partial(self._results.store, result, leadership.token))
+            return result, False
+        stored = await _transfer(partial(self._results.store, result, leadership.token))
+        return stored, isinstance(result, Path) and await asyncio.to_thread(result.is_dir)
 
     async def _call(self, compute: Compute, leadership: Leadership) -> Result | Awaitable[Result]:
         running = in_thread(partial(compute, leadership))
@@ -250,7 +263,7 @@ class Build:
             running.result().close()  # of a lambda around an `async def`
 
     async def _publish(
-        self, leadership: Leadership, result: bytes | Blob, after: int
+        self, leadership: Leadership, result: bytes | Blob, is_folder: bool, after: int
     ) -> _Publication:
         writes: list[TxnOp]
         if isinstance(result, Blob):
@@ -258,14 +271,16 @@ class Build:
             writes = [ops.put(self.key, location), ops.put(self._blob_key, encode_blob(result))]
         else:
             writes = [ops.put(self.key, result), ops.delete(self._blob_key)]
+        writes.append(ops.put(self._folder_key) if is_folder else ops.delete(self._folder_key))
         compare = [leadership.guard(), ops.modified(self.key, "<", after + 1)]
+        writing = partial(self._client.txn, compare, [*writes, *self._reads], self._reads)
         while True:
             try:
-                reply = await self._client.txn(compare, [*writes, *self._reads], self._reads)
+                reply = await through_outages(leadership._session, writing)
                 break
             except MaybeDone:
                 continue  # the next attempt finds the result if it was published
-        found = _publication(*reply.replies[-2:])
+        found = _publication(*reply.replies[-3:])
         if isinstance(result, Blob) and (found is None or found.blob != result):
             await _deleting(partial(self._results.delete, result))
         if found is None or found.kv.mod_revision <= after:
@@ -288,7 +303,7 @@ class Build:
 
     @property
     def _reads(self) -> list[TxnOp]:
-        return [ops.get(self.key), ops.get(self._blob_key)]
+        return [ops.get(self.key), ops.get(self._blob_key), ops.get(self._folder_key)]
 
     async def _newest(self) -> tuple[_Publication | None, int]:
         """Return the newest version, and the revision of the read."""
@@ -303,8 +318,9 @@ class Build:
             with UntilCompacted():
                 kv = await self._next_put(max(revision, after) + 1)
                 # At that revision, because the keys may have been deleted since.
-                reference = await self._client.get(self._blob_key, revision=kv.mod_revision)
-                return _Publication(kv, _blob_of(kv, only(reference)))
+                keys = (self._blob_key, self._folder_key)
+                reads = [ops.get(key, revision=kv.mod_revision) for key in keys]
+                return _described(kv, *(await self._client.txn(success=reads)).replies)
 
     async def _next_put(self, start_revision: int) -> KeyValue:
         async with self._client.watch(self.key, start_revision=start_revision) as watch:
@@ -320,7 +336,9 @@ class Build:
             kv, blob = found.kv, found.blob
             try:
                 if path is not None:
-                    await _transfer(partial(self._results.save, blob or kv.value, path))
+                    await _transfer(
+                        partial(self._results.save, blob or kv.value, found.is_folder, path)
+                    )
                     return Built(b"", kv.mod_revision, kv.version, path)
                 if blob is None:
                     return Built(kv.value, kv.mod_revision, kv.version)
@@ -380,13 +398,17 @@ async def _deleting(delete: Callable[[], None]) -> None:
         log.warning(_NOT_DELETED, error)
 
 
-def _publication(result: Reply, reference: Reply) -> _Publication | None:
+def _publication(result: Reply, reference: Reply, folder: Reply) -> _Publication | None:
     kv = only(result)
-    return None if kv is None else _Publication(kv, _blob_of(kv, only(reference)))
+    return None if kv is None else _described(kv, reference, folder)
 
 
-def _blob_of(result: KeyValue, reference: KeyValue | None) -> Blob | None:
-    # A reference from another transaction belongs to a result that was replaced by other means.
-    if reference is None or reference.mod_revision != result.mod_revision:
-        return None
-    return decode_blob(reference.value)
+def _described(result: KeyValue, reference: Reply, folder: Reply) -> _Publication:
+    def own(reply: Reply) -> KeyValue | None:
+        # A key from another transaction belongs to a result that was replaced by other means.
+        kv = only(reply)
+        return kv if kv is not None and kv.mod_revision == result.mod_revision else None
+
+    stored = own(reference)
+    blob = None if stored is None else decode_blob(stored.value)
+    return _Publication(result, blob, own(folder) is not None)

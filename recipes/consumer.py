@@ -6,6 +6,7 @@ and the end of an attempt by a marker that only this attempt can have written.
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 
 import msgspec
 from attrs import frozen
@@ -21,6 +22,7 @@ from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import Batches, Gate, KeptLease, KeyStore, only
 from coord.recipes.parts.timer import WallTimer
+from coord.recipes.parts.waits import through_outages
 from coord.recipes.queue import Claimed, Done, Queue, id_bytes, id_text
 
 _ID_BYTES = 64
@@ -91,8 +93,12 @@ class Consumer:
         Raises:
             SessionLost: the session ended during the wait.
         """
+
+        async def attempt() -> list[Claimed]:
+            return await self._fit(await self._idle.claim(limit))
+
         while True:
-            if fit := await self._fit(await self._idle.claim(limit)):
+            if fit := await through_outages(self._session, attempt):
                 return fit
 
     async def try_take(self, limit: int = 1) -> list[Claimed]:
@@ -140,10 +146,10 @@ class Consumer:
 
         self._check_own(item)
         ending = (ops.delete(item.key), *self._queue.completing(item), *also)
-        causes = await self._causes(item)
+        causes = await through_outages(self._session, partial(self._causes, item))
 
         async def write() -> int:
-            lease = await self._record_lease()
+            lease = await through_outages(self._session, self._record_lease)
             record = ops.put(done, value, lease=lease)
             steps = (record, *_kept_under(lease, causes), *ending)
             return await self.settle(item, steps, Marker(done, ours))
@@ -162,9 +168,10 @@ class Consumer:
         """
         self._check_own(item)
         in_doubt = False
+        giving = partial(self._client.give_back, item.key, item.token)
         while True:
             try:
-                reply = await self._client.give_back(item.key, item.token)
+                reply = await through_outages(self._session, giving)
             except MaybeDone:
                 in_doubt = True
                 continue
@@ -220,9 +227,10 @@ class Consumer:
         steps = tuple(steps)
         if not any(_ends(step, item.key) for step in steps):
             raise Misuse("no step deletes the item's key or gives it back")
+        writing = partial(self._client.txn, compare=[item.guard()], success=steps)
         while True:
             try:
-                reply = await self._client.txn(compare=[item.guard()], success=steps)
+                reply = await through_outages(self._session, writing)
             except MaybeDone:
                 revision = await self._settled_at(marker)
                 # It may still take effect. Repeating is safe, as only one can pass the guard.
@@ -270,7 +278,7 @@ class Consumer:
         return (await self._client.get(tries, prefix=True, limit=CAUSES_KEPT, sort_order=order)).kvs
 
     async def _settled_at(self, marker: Marker) -> int:
-        found = only(await self._client.get(marker.key))
+        found = only(await through_outages(self._session, partial(self._client.get, marker.key)))
         return found.mod_revision if found is not None and marker.ours(found) else 0
 
     async def _fit(self, found: list[KeyValue]) -> list[Claimed]:

@@ -1,4 +1,4 @@
-"""The result of an elected build on its way: as bytes, a file or a blob. All of it may block.
+"""The result of an elected build on its way: as bytes, a file, a folder or a blob. It may block.
 
 The name of a blob contains the fencing token of the leader that stored it. A leader can therefore
 tell which blobs will never be published: those with a smaller token than its own.
@@ -7,8 +7,10 @@ tell which blobs will never be published: those with a smaller token than its ow
 import hashlib
 import os
 import secrets
+import sys
 import threading
 from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -17,6 +19,12 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
 from coord.recipes.errors import Undecodable
+from coord.recipes.parts import folders
+
+if sys.platform != "win32":
+    import fcntl
+
+TURN_POLL_S = 0.05
 
 
 class BuildResults:
@@ -34,9 +42,21 @@ class BuildResults:
             OSError: its file cannot be opened.
             StorageUnavailable: it could not be stored, or `given_up` was set meanwhile.
         """
-        size_bytes = result.stat().st_size if isinstance(result, Path) else len(result)
-        if size_bytes <= VALUE_BYTES_MAX:
-            return result.read_bytes() if isinstance(result, Path) else result
+        size_bytes = 0
+        if isinstance(result, Path) and result.is_dir():
+            small = []
+            for chunk in _chunks(result):
+                size_bytes += len(chunk)
+                if size_bytes <= VALUE_BYTES_MAX:
+                    small.append(chunk)
+                elif self._blobs is not None:
+                    break
+            if size_bytes <= VALUE_BYTES_MAX:
+                return b"".join(small)
+        else:
+            size_bytes = result.stat().st_size if isinstance(result, Path) else len(result)
+            if size_bytes <= VALUE_BYTES_MAX:
+                return result.read_bytes() if isinstance(result, Path) else result
         if self._blobs is None:
             detail = f"{size_bytes} bytes; above {VALUE_BYTES_MAX}, give Build a BlobStore as blobs"
             raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
@@ -51,12 +71,34 @@ class BuildResults:
         """Return a large result; see `BlobStore.read`."""
         return self._store.read(blob)
 
-    def save(self, result: bytes | Blob, path: Path, given_up: threading.Event) -> None:
-        """Replace a file by a result, after that has been checked."""
-        chunks = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
-        with replacing(path) as file:
-            for chunk in _until(given_up, chunks):
-                file.write(chunk)
+    def save(
+        self, result: bytes | Blob, is_folder: bool, path: Path, given_up: threading.Event
+    ) -> None:
+        """Replace a file or a folder by a result, after that has been checked.
+
+        Nothing is fetched if `path` has the result already.
+        """
+        path = Path(os.path.abspath(path))  # a link at the end is itself replaced
+        if is_folder and not path.is_symlink() and Path.cwd().is_relative_to(path.resolve()):
+            detail = f"into {path} contains the current folder, and would be replaced as a whole"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        draft = path.with_name(f".{path.name}.draft")
+        with _turn_at(path, given_up):
+            folders.remove(draft)  # of a follower that was killed
+            folders.remove(folders.old_name(draft))
+            if _has(path, result, is_folder):
+                return
+            found = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
+            chunks = _until(given_up, found)
+            if not is_folder:
+                with replacing(path, draft=draft) as file:
+                    file.writelines(chunks)
+                return
+            try:
+                folders.unpack(chunks, draft, path.stat().st_mode if path.is_dir() else None)
+                folders.replace(draft, path)
+            finally:
+                folders.remove(draft)
 
     def delete(self, blob: Blob) -> None:
         """Delete a blob that will never be published."""
@@ -72,6 +114,7 @@ class BuildResults:
             return stored_by.isdecimal() and int(stored_by) < token
 
         self._store.delete_where(is_unwanted)
+        self._store._abort_uploads(self._stem, is_unwanted)
 
     @property
     def _store(self) -> BlobStore:
@@ -94,8 +137,59 @@ def decode_blob(value: bytes) -> Blob:
         raise Undecodable(f"the reference to a result is damaged: {error}") from None
 
 
+@contextmanager
+def _turn_at(path: Path, given_up: threading.Event) -> Iterator[None]:
+    """Exclude the other followers of this machine that write `path`. No file stays behind."""
+    if sys.platform == "win32":
+        yield
+        return
+    lock = path.with_name(f".{path.name}.lock")
+    while not given_up.is_set():
+        try:
+            descriptor = os.open(lock, os.O_RDWR | os.O_CREAT, 0o666)
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, str(path)) from error
+        try:
+            if _is_locked(descriptor, lock):
+                try:
+                    yield
+                finally:
+                    lock.unlink()
+                return
+        finally:
+            os.close(descriptor)
+        given_up.wait(TURN_POLL_S)  # a waiting flock could not be given up
+    raise InterruptedError("nobody waits for this result any more")
+
+
+def _is_locked(descriptor: int, lock: Path) -> bool:
+    with suppress(BlockingIOError, FileNotFoundError):
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return os.path.samestat(os.fstat(descriptor), lock.stat())  # its holder deletes it
+    return False
+
+
+def _has(path: Path, result: bytes | Blob, is_folder: bool) -> bool:
+    """Tell whether `path` has exactly the content of a result."""
+    size_bytes = result.size_bytes if isinstance(result, Blob) else len(result)
+    wanted = result.sha256 if isinstance(result, Blob) else hashlib.sha256(result).hexdigest()
+    digest = hashlib.sha256()
+    try:
+        if path.is_symlink() or not (path.is_dir() if is_folder else path.is_file()):
+            return False
+        if not is_folder and path.stat().st_size != size_bytes:
+            return False
+        for chunk in _chunks(path):
+            digest.update(chunk)
+    except (OSError, Misuse):
+        return False  # whatever is there is replaced
+    return digest.hexdigest() == wanted
+
+
 def _chunks(result: bytes | Path) -> Iterator[bytes | memoryview]:
-    if isinstance(result, Path):
+    if isinstance(result, Path) and result.is_dir():
+        yield from folders.packed(result)
+    elif isinstance(result, Path):
         with result.open("rb") as file:
             while chunk := file.read(CHUNK_BYTES):
                 yield chunk

@@ -4,17 +4,18 @@ They use watches and never poll.
 """
 
 import asyncio
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from coord.client.tasks import first_of as first_of
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind
-from coord.recipes.errors import StillHeld, session_lost
+from coord.recipes.errors import StillHeld, StorageUnavailable, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 
 T = TypeVar("T")
+RETRY_S = 0.2
 
 
 async def pause_before_retry(error: CoordError, pause_s: float) -> None:
@@ -22,6 +23,17 @@ async def pause_before_retry(error: CoordError, pause_s: float) -> None:
     if error.code is ErrorCode.STOPPING:
         raise error
     await asyncio.sleep(pause_s)
+
+
+async def through_outages(session: KeptLease, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Await `attempt()`. Under a patient session, repeat it until the cluster answers."""
+    while True:
+        try:
+            return await attempt()
+        except Unavailable as error:
+            if not getattr(session, "patient", False) or isinstance(error, StorageUnavailable):
+                raise
+            await pause_before_retry(error, RETRY_S)
 
 
 async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:

@@ -205,7 +205,7 @@ def test_a_gate_that_opens_too_soon_is_noticed(monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def publish(
-        self: coord.recipes.build.Build, _: object, value: bytes, after: int
+        self: coord.recipes.build.Build, _: object, value: bytes, is_folder: bool, after: int
     ) -> object:
         await self._client.put(self.key, value)
         return await self._published(after)
