@@ -17,7 +17,7 @@ from sqlalchemy.orm import Session
 from coord.errors import Misuse
 from coord.testing.local_cluster import wait_for
 from coord.workers import App, Outbox, Relay, State, Unique
-from coord.workers.outbox.databases import execute
+from coord.workers.outbox.databases import connector, execute
 
 pytestmark = pytest.mark.integration
 KINDS = ("sqlite", "postgresql", "mysql")
@@ -172,6 +172,40 @@ def test_an_async_application_needs_no_second_driver(shop):
 
     asyncio.run(write())
     assert shop.orders() == [0, 1]
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_the_connection_of_a_driver_tells_where_to_read_the_row(shop):
+    with closing(connector(shop.url)()) as connection:
+        kept = shop.outbox.add(connection, shop.ship.call(1))
+        connection.execute("SAVEPOINT part")
+        undone = shop.outbox.add(connection, shop.ship.call(2))
+        connection.execute("ROLLBACK TO part")
+        connection.commit()
+    kept.enqueue()
+    with pytest.raises(Misuse, match="rolled back"):
+        undone.enqueue()
+    assert shop.orders() == [1]
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_an_async_application_enqueues_only_the_rows_that_it_has_committed(shop):
+    async def write():
+        engine = create_async_engine(shop.by("aiosqlite" if "sqlite" in shop.url else "asyncpg"))
+        async with AsyncSession(engine) as session, session.begin():
+            kept = await shop.outbox.add_async(session, shop.ship.call(1))
+            part = await session.begin_nested()
+            undone = await shop.outbox.add_async(session, shop.ship.call(2))
+            await part.rollback()
+        handle = await kept.enqueue_async()
+        assert (await asyncio.to_thread(kept.enqueue)).id == handle.id
+        with pytest.raises(Misuse, match="rolled back"):
+            await undone.enqueue_async()
+        await engine.dispose()
+        await shop.app.aclose()
+
+    asyncio.run(write())
+    assert shop.orders() == [1]
 
 
 @pytest.mark.parametrize("shop", ["sqlite"], indirect=True)

@@ -1,11 +1,12 @@
 """Runs a statement on the connections of different libraries, none of which is imported early."""
 
+import asyncio
 import importlib
 import inspect
 import itertools
 import re
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -25,7 +26,9 @@ _DRIVERS = {
 }  # fmt: skip
 _MARKS = {"sqlite3": "?", "aiosqlite": "?", "mariadb": "?", "asyncpg": "${}", "sqlalchemy": ":p{}"}
 _ASYNC = ("aiosqlite", "asyncpg", "aiomysql", "asyncmy")
+_CLOSE_S = 5.0
 _SQLITE_WAIT_S = 30.0
+_SQLITE_FILE = "SELECT file FROM pragma_database_list WHERE name = 'main'"
 # Behind PgBouncer, each transaction may get another session, with other prepared statements.
 _UNPREPARED: dict[str, dict[str, Any]] = {
     "psycopg": {"prepare_threshold": None},
@@ -58,10 +61,18 @@ class _Blocking:
     def commit(self) -> None:
         self._portal.run(self._connection.commit())
 
+    def invalidate(self) -> None:
+        self._portal.run(self._connection.invalidate())
+
+    @property
+    def connection(self) -> Any:
+        return self._connection.sync_connection.connection
+
     def close(self) -> None:
         try:
-            self._portal.run(self._connection.close())
-            self._portal.run(self._engine.dispose())
+            # asyncpg waits for the server to hang up, which a silent one never does.
+            self._portal.run(asyncio.wait_for(self._connection.close(), _CLOSE_S))
+            self._portal.run(asyncio.wait_for(self._engine.dispose(), _CLOSE_S))
         finally:
             self._portal.stop()
 
@@ -134,6 +145,62 @@ def _bind_arguments(session: Any, table: str) -> dict[str, Any]:
         way_out = "add outbox.define_table(metadata) to its binds, or give one of its connections"
         raise Misuse(f"the session has several databases: {way_out}", ErrorCode.INVALID_OPTION)
     return {"bind": found.pop()}
+
+
+def descriptor_of(connection: Any) -> int | None:
+    """Return the descriptor of a connection's socket; None if it has none, or does not tell."""
+    if library_of(connection) in ("django", "sqlalchemy"):
+        connection = getattr(connection.connection, "driver_connection", connection.connection)
+    if transport := getattr(connection, "_transport", None):  # of asyncpg
+        connection = transport.get_extra_info("socket")
+    connection = getattr(connection, "_sock", connection)  # of PyMySQL and pg8000
+    with suppress(AttributeError, OSError):
+        return int(connection.fileno())
+    return None
+
+
+def discard(connection: Any) -> None:
+    """Keep a connection of SQLAlchemy from returning to its pool."""
+    if hasattr(connection, "invalidate"):
+        connection.invalidate()
+
+
+def database_of(connection: Any) -> Any:
+    """Return what opens another connection to the same database; None if it does not tell."""
+    library = library_of(connection)
+    if library == "django":
+        return f"django:{connection.alias}"
+    if library == "psycopg":
+        options = {each.keyword: each.val for each in connection.pgconn.info}
+        return partial(_of_psycopg, options)
+    if library == "sqlite3":
+        return _of_sqlite(execute(connection, _SQLITE_FILE))
+    return connection.engine if library == "sqlalchemy" else None
+
+
+async def database_of_async(connection: Any) -> Any:
+    """See `database_of`."""
+    if library_of(connection) == "aiosqlite":
+        return _of_sqlite(await execute_async(connection, _SQLITE_FILE))
+    return database_of(connection)
+
+
+def _of_psycopg(options: dict[bytes, bytes | None]) -> Any:
+    given = {name.decode(): value.decode() for name, value in options.items() if value}
+    return importlib.import_module("psycopg").connect(**given)
+
+
+def _of_sqlite(files: Sequence[Sequence[Any]]) -> Connect | None:
+    path = files[0][0]  # empty for a database in memory
+    sqlite3 = importlib.import_module("sqlite3")
+    return partial(sqlite3.connect, path, timeout=_SQLITE_WAIT_S) if path else None
+
+
+def is_local_engine(database: Any) -> bool:
+    """Tell whether this is a blocking engine of SQLite: it cannot hang, but may need its thread."""
+    return hasattr(database, "raw_connection") and (
+        database.dialect.name == "sqlite" and not hasattr(database, "sync_engine")
+    )
 
 
 def is_async(connection: Any) -> bool:

@@ -1,13 +1,15 @@
 """Adds jobs to the transaction of a database."""
 
+import asyncio
 import time
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from typing import Any, Generic, TypeVar
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.facade.app import App
@@ -17,16 +19,22 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.order import order_limit
 from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.store import JobStore
+from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.databases import (
     bound,
     bound_async,
+    connector,
+    database_of,
+    database_of_async,
     dialect_of,
     execute,
     execute_async,
     is_async,
+    is_local_engine,
 )
 from coord.workers.outbox.receipts import enqueue_rows, receipts_of
-from coord.workers.outbox.rows import TABLE, Row, Table, encode_row, is_row_id, keys_of
+from coord.workers.outbox.rows import TABLE, Row, Table, encode_row, is_row_id, keys_of, stored_row
 
 R = TypeVar("R")
 
@@ -44,28 +52,95 @@ class Pending(Generic[R]):
     _new: NewJob = field(repr=False)
     _returns: Any = field(repr=False)
     _time_us: int = field(default=0, repr=False)
+    _table: Table = field(factory=Table, repr=False)
+    _database: Any = field(default=None, repr=False)
 
-    async def enqueue_async(self) -> AsyncJobHandle[R]:
-        """Enqueue it now, without waiting for the relay. Call this only after the commit.
+    async def enqueue_async(
+        self, database: Any = None, *, read_row: bool = True
+    ) -> AsyncJobHandle[R]:
+        """Enqueue it now if its row was committed, without waiting for the relay.
 
         It is still enqueued once, however often this is called and whatever the relay does.
 
+        Args:
+            database: where to read the row, on another connection; as for `Relay`. By default, that
+                of the connection to which it was added, if that is of SQLAlchemy, Django, psycopg
+                or a file of SQLite. Others do not tell their database, so the row is then not read.
+            read_row: with False, the caller vouches that the row was committed. A commit that has
+                returned does not prove it: a savepoint or a failed statement may have undone it.
+
         Raises:
-            Misuse: it has an order key, whose order only the relay can keep.
+            Misuse: no such row was committed; or it has an order key, whose order only the relay
+                can keep. Nothing was enqueued.
             CoordError: it may not be enqueued yet; the relay will do it.
         """
+        database = self._source(database, read_row=read_row)
+        if database is None:
+            return await self._enqueue(Row(self.id, self._time_us, self._new))
+        if not hasattr(database, "sync_engine"):
+            # The test kit does not wait for threads, and Django refuses to run in an event loop.
+            is_in_kit = self._app.is_borrowed and not str(database).startswith("django:")
+            if is_in_kit or is_local_engine(database):
+                return await self._enqueue(self._read(database))
+            return await self._enqueue(await asyncio.to_thread(self._read, database))
+        with _reading():
+            async with asyncio.timeout(TIMEOUT_S), database.connect() as connection:
+                found = await execute_async(connection, self._table.read(1), [self.id])
+        return await self._enqueue(stored_row(found))
+
+    def enqueue(self, database: Any = None, *, read_row: bool = True) -> JobHandle[R]:
+        """Enqueue it now, blocking; see `enqueue_async`."""
+        database = self._source(database, read_row=read_row)
+        row = Row(self.id, self._time_us, self._new) if database is None else self._read(database)
+        return JobHandle(self._app.wait, self._app.wait(self._enqueue(row)))
+
+    def _source(self, database: Any, *, read_row: bool) -> Any:
+        """Return the database from which to read the row; None if the caller vouches for it."""
         if order_limit(self._new.job):
             detail = "a row with an order key is left to the relay; call relay.wake() instead"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
-        store, row = await self._app.store(), Row(self.id, self._time_us, self._new)
-        found = (await enqueue_rows(store, [row], is_ahead=True))[self.id]
-        if not isinstance(found, JobId):
-            raise Misuse(found, ErrorCode.INVALID_OPTION)
+        return (self._database if database is None else database) if read_row else None
+
+    def _read(self, database: Any) -> Row | None:
+        connect = connector(database)
+        with _reading(), closing(connect()) as connection:
+            return stored_row(execute(connection, self._table.read(1), [self.id]))
+
+    async def _enqueue(self, row: Row | None) -> AsyncJobHandle[R]:
+        store = await self._app.store()
+        if (found := await enqueue_ahead(store, self.id, row)) is None:
+            detail = f"the row {self.id} was rolled back, or is not committed yet"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return AsyncJobHandle(store, found, self._returns, codecs=self._app.codecs)
 
-    def enqueue(self) -> JobHandle[R]:
-        """Enqueue it now, blocking; see `enqueue_async`."""
-        return JobHandle(self._app.wait, self._app.wait(self.enqueue_async()))
+
+async def enqueue_ahead(store: JobStore, row_id: str, row: Row | None) -> JobId | None:
+    """Enqueue a row ahead of the relay, and return its job; None if it was never committed.
+
+    Args:
+        store: the jobs of the space.
+        row_id: the id of the row.
+        row: what the database has under that id. If it has nothing, a relay may have been faster,
+            and has then left a receipt before it deleted the row.
+
+    Raises:
+        Misuse: the cluster refuses the row.
+        CoordError: it may not be enqueued yet.
+    """
+    if row is None:
+        return (await receipts_of(store, [row_id])).get(row_id)
+    found = (await enqueue_rows(store, [row], is_ahead=True))[row_id]
+    if not isinstance(found, JobId):
+        raise Misuse(found, ErrorCode.INVALID_OPTION)
+    return found
+
+
+@contextmanager
+def _reading() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # each driver has errors of its own
+        raise Unavailable(f"the row cannot be read: {type(error).__name__}: {error}") from error
 
 
 class Outbox:
@@ -117,7 +192,7 @@ class Outbox:
             now = execute(connection, clock) if keys_of(new) else []
             pending, values = self._row(new, call, now, row_id)
             execute(connection, self.table.insert, values)
-        return pending
+        return evolve(pending, database=database_of(connection))
 
     async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of an async connection; see `add`."""
@@ -128,7 +203,7 @@ class Outbox:
             now = await execute_async(connection, clock) if keys_of(new) else []
             pending, values = self._row(new, call, now, row_id)
             await execute_async(connection, self.table.insert, values)
-        return pending
+        return evolve(pending, database=await database_of_async(connection))
 
     async def find_async(self, row: str) -> JobId | None:
         """Return the job for the id of a row; None before it is enqueued, and a day afterwards."""
@@ -148,7 +223,7 @@ class Outbox:
         row, time_us = row_id or uuid.uuid4().hex, now[0][0] if now else time.time_ns() // 1000
         if why := refusal(self.app.outbox_queues, row, new):
             raise Misuse(f"job {new.job.name}: {why}", ErrorCode.INVALID_OPTION)
-        pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us)
+        pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us, self.table)
         return pending, (row, time_us, encode_row(new, self.app.places.space))
 
 

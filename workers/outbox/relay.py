@@ -1,22 +1,25 @@
 """Moves the rows of an outbox to the cluster."""
 
+import asyncio
 import logging
 import threading
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from concurrent.futures import Future, InvalidStateError
+from contextlib import closing, suppress
 from itertools import accumulate
 from typing import Any, Self, TypeVar
 
 from attrs import frozen
 
 from coord.aliases import Duration, to_ms, to_seconds
-from coord.errors import CoordError
+from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.protocol.limits import MIB
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob
-from coord.workers.outbox.databases import connector, database_name, dialect_of, execute
+from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
+from coord.workers.outbox.databases import connector, database_name, execute, is_local_engine
 from coord.workers.outbox.outbox import Outbox, refusal
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
 from coord.workers.outbox.rows import Row, decode_row, short_hash, split_keys
@@ -60,6 +63,7 @@ class Relay:
         every_s: float = 1.0,
         receipts: Duration | None = None,
         receipts_ms: int = DAY_MS,
+        timeout: Duration | None = None,
     ) -> None:
         """Prepare; nothing is opened.
 
@@ -71,24 +75,32 @@ class Relay:
             every: the pause after finding no row, or after an error. A database cannot tell of a
                 commit without slowing all commits down.
             receipts: for so long after its deletion, a restored row is not enqueued again.
+            timeout: how long connecting and each statement may take; by default 10 s. After twice
+                that time without a statement, the server ends the relay's transaction.
 
         Raises:
-            Misuse: `database` is none of these, or its library is not installed.
+            Misuse: `database` is none of these, its library is not installed, or `timeout` is not
+                above 0.
         """
         every_s = to_seconds("every", every, every_s, 1.0)
         receipts_ms = to_ms("receipts", receipts, receipts_ms, DAY_MS)
+        self._timeout_s: float = to_seconds("timeout", timeout, TIMEOUT_S, TIMEOUT_S)
+        if not 0 < self._timeout_s <= DAY_MS / 1000:
+            raise Misuse("timeout: more than 0, and at most a day", ErrorCode.INVALID_OPTION)
         self.relayed = 0
         self._app, self._table = outbox.app, outbox.table
         self._outbox = outbox
-        self._connect = connector(database)
+        self._connect, self._in_place = connector(database), is_local_engine(database)
         self._every_s, self._receipts_ms = every_s, receipts_ms
         self._name = "@".join(filter(None, (self._table.name, database_name(database))))
         self._next_report_s = 0.0
         self._left: set[str] = set()
         """The rows of the last batch that waited for another relay."""
-        self._connection: Any = None
+        self._connection: TimedConnection | None = None
         self._woken = threading.Event()
-        self._is_stopping = False
+        self._stopping = Future[None]()
+        self._hurry: Callable[[], object] = int
+        """Shortens the present wait for the cluster."""
         self._thread: threading.Thread | None = None
 
     def run_once(self) -> int:
@@ -117,7 +129,9 @@ class Relay:
             except Exception as error:  # noqa: BLE001 - each driver has errors of its own
                 previous, failure = failure, f"{type(error).__name__}: {error}"
                 if failure != previous:  # a lasting error is logged once
-                    log.warning("the rows of %s wait: %s", self._table.name, failure)
+                    then = "stops" if self._is_stopping else "connects again"
+                    name = self._table.name
+                    log.warning("the rows of %s wait: %s; the relay %s", name, failure, then)
             else:
                 if failure:
                     log.warning("the rows of %s are enqueued again", self._table.name)
@@ -133,8 +147,10 @@ class Relay:
         self._woken.set()
 
     def stop(self) -> None:
-        """Let `run` return after the present batch."""
-        self._is_stopping = True
+        """Let `run` return after the present batch, or within seconds if that does not go on."""
+        with suppress(InvalidStateError):  # it was stopped before
+            self._stopping.set_result(None)
+        self._hurry()
         self._woken.set()
 
     def create_table(self) -> None:
@@ -143,9 +159,7 @@ class Relay:
 
     def waiting(self) -> list[Waiting]:
         """Return what is in the table, by reason; rows of other spaces only if they are late."""
-        rows = self._alone(
-            lambda connection: execute(connection, self._table.summary, [self._space])
-        )
+        rows = self._alone(lambda each: execute(each, self._table.summary, [self._space]))
         now_s = time.time()
         return [
             Waiting((why or "") if is_own else OTHER_SPACE, count, now_s - us / 1e6)
@@ -154,7 +168,7 @@ class Relay:
         ]
 
     def __enter__(self) -> Self:
-        self._is_stopping = False
+        self._stopping = Future()
         self._running = threading.Thread(target=self.run, name="outbox relay", daemon=True)
         self._running.start()
         return self
@@ -162,6 +176,10 @@ class Relay:
     def __exit__(self, *_: object) -> None:
         self.stop()
         self._running.join()
+
+    @property
+    def _is_stopping(self) -> bool:
+        return self._stopping.done()
 
     @property
     def _space(self) -> str:
@@ -191,23 +209,22 @@ class Relay:
 
     def _alone(self, work: Callable[[Any], Any]) -> Any:
         """Do work in a transaction of its own connection, beside a relay that runs."""
-        connection = self._connect()
-        try:
-            found = work(connection)
+        with closing(self._new_connection()) as connection:
+            connection.begin()
+            found = connection.call(work)
             connection.commit()
             return found
-        finally:
-            connection.close()
+
+    def _new_connection(self) -> TimedConnection:
+        # Programs may ask a relay that has stopped what is left.
+        stopping = Future[None]() if self._is_stopping and not self._thread else self._stopping
+        return TimedConnection(self._connect, self._timeout_s, stopping, in_place=self._in_place)
 
     def _relay_some(self) -> bool:
         """Relay a batch in one transaction, and return whether to go on at once."""
         try:
             if self._connection is None:
-                self._connection = self._connect()
-                self._connection.commit()  # what has set it up
-            if dialect_of(self._connection) != "sqlite":
-                # At a higher level, relays fail each other, and MySQL's locks hold up the writers.
-                execute(self._connection, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+                self._connection = self._new_connection()
             jobs = self._batch(self._connection)
             self._connection.commit()
         except BaseException:
@@ -221,32 +238,33 @@ class Relay:
                 log.warning("%d receipts are kept longer than needed: %s", len(jobs), error)
         return jobs is not None and not self._left
 
-    def _batch(self, connection: Any) -> list[tuple[Row, JobId]] | None:
+    def _batch(self, connection: TimedConnection) -> list[tuple[Row, JobId]] | None:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
-        table, now_us = self._table, time.time_ns() // 1000
-        take = table.take(dialect_of(connection), BATCH_ROWS)
-        sizes = execute(connection, take, [now_us, self._space])
+        table, dialect, now_us = self._table, connection.begin(), time.time_ns() // 1000
+        sizes = connection.execute(table.take(dialect, BATCH_ROWS), [now_us, self._space])
         before = accumulate((size for _, size in sizes), initial=0)
         ids = [row for (row, _), sum_ in zip(sizes, before, strict=False) if sum_ < BATCH_BYTES]
         if not ids:
             return None
         rows, invalid = [], {}
-        for row, time_us, text in execute(connection, table.read(len(ids)), ids):
+        for row, time_us, text in connection.execute(table.read(len(ids)), ids):
             if isinstance(new := self._job(row, text), NewJob):
                 rows.append(Row(row, time_us, new))
             else:
                 invalid[row] = new
         self._set_aside(connection, invalid, now_us)
         rows = self._in_turn(connection, rows, now_us)
+        if dialect == "sqlite":  # its one lock would hold up all writers while the cluster is down
+            connection.commit()
         done = self._in_cluster(enqueue_rows, rows)
         refused = {row: why for row, why in done.items() if not isinstance(why, JobId)}
         self._set_aside(connection, refused, now_us)
         jobs = [(row, job) for row in rows if isinstance(job := done.get(row.id), JobId)]
         if jobs:
-            execute(connection, table.delete(len(jobs)), [row.id for row, _ in jobs])
+            connection.execute(table.delete(len(jobs)), [row.id for row, _ in jobs])
         return jobs
 
-    def _in_turn(self, connection: Any, rows: list[Row], now_us: int) -> list[Row]:
+    def _in_turn(self, connection: TimedConnection, rows: list[Row], now_us: int) -> list[Row]:
         """Return the rows that need not wait for an earlier one with the same key.
 
         Rows behind one that is set aside are postponed with it. Rows behind one that another relay
@@ -257,8 +275,8 @@ class Relay:
             return rows
         earlier: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
         values = [rows[-1].time_us, self._space, *keyed]
-        for keys, time_us, retry_us in execute(
-            connection, self._table.predecessors(len(keyed)), values
+        for keys, time_us, retry_us in connection.execute(
+            self._table.predecessors(len(keyed)), values
         ):
             for key in split_keys(keys):
                 earlier[key].append((time_us, retry_us))
@@ -277,13 +295,13 @@ class Relay:
             else:
                 self._left.add(row.id)
         for retry_us, ids in postponed.items():
-            execute(connection, self._table.postpone(len(ids)), [retry_us, *ids])
+            connection.execute(self._table.postpone(len(ids)), [retry_us, *ids])
         return free
 
-    def _set_aside(self, connection: Any, reasons: dict[str, str], now_us: int) -> None:
+    def _set_aside(self, connection: TimedConnection, reasons: dict[str, str], now_us: int) -> None:
         for row, why in reasons.items():
             text = why[:_ERROR_CHARS_MAX].encode("ascii", "backslashreplace").decode()
-            execute(connection, self._table.set_aside, (now_us + int(ASIDE_S * 1e6), text, row))
+            connection.execute(self._table.set_aside, (now_us + int(ASIDE_S * 1e6), text, row))
         for why in dict.fromkeys(reasons.values()):
             log.warning("rows of %s are set aside: %.1000s", self._table.name, why)
 
@@ -297,16 +315,33 @@ class Relay:
         return new if self._app.find(new.job.name) else f"no job function named {new.job.name!r}"
 
     def _in_cluster(self, work: Callable[..., Awaitable[R]], *given: object) -> R:
-        """Run a coroutine function that takes the job store first, and is safe to repeat."""
+        """Run a coroutine function that takes the job store first, and is safe to repeat.
+
+        It ends before the server would end the transaction, and soon after `stop`.
+        """
 
         async def run() -> R:
-            store = await self._app.store()
-            return await store.site.leases.retrying(lambda: work(store, *given))
+            loop = asyncio.get_running_loop()
+
+            def shorten() -> None:
+                with suppress(RuntimeError):  # the work has ended meanwhile
+                    limit.reschedule(min(limit.when() or 0, loop.time() + GRACE_S))
+
+            try:
+                async with asyncio.timeout(IDLE_FACTOR * self._timeout_s) as limit:
+                    self._hurry = lambda: loop.is_closed() or loop.call_soon_threadsafe(shorten)
+                    if self._is_stopping:
+                        shorten()
+                    store = await self._app.store()
+                    return await store.site.leases.retrying(lambda: work(store, *given))
+            except TimeoutError:
+                raise MaybeDone("the cluster has not answered", ErrorCode.TIMED_OUT) from None
+            finally:
+                self._hurry = int
 
         return self._app.wait(run())
 
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None
         if connection is not None:
-            with suppress(Exception):  # it is broken, and the error that broke it is raised
-                connection.close()
+            connection.close()

@@ -4,6 +4,7 @@ import base64
 import hashlib
 import json
 import re
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -231,3 +232,11 @@ def decode_row(text: str) -> NewJob | None:
     if job is None:
         return None
     return NewJob(row.queue, job, row.priority, row.when_taken, row.wait_max_ms)
+
+
+def stored_row(found: Sequence[Sequence[Any]]) -> Row | None:
+    """Return the row that `Table.read` has selected for one id; None if there is none."""
+    for row, time_us, text in found:
+        if (new := decode_row(text)) is not None:
+            return Row(row, time_us, new)
+    return None

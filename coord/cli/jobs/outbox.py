@@ -17,6 +17,7 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError
 from coord.process.parent_death import die_with_parent
 from coord.workers.facade.load import load_app
+from coord.workers.outbox.connection import TIMEOUT_S
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.relay import Relay
 from coord.workers.outbox.rows import TABLE
@@ -41,6 +42,15 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
 
     @click.argument("database", envvar="COORD_OUTBOX_DATABASE")
     @click.option("--table", default=TABLE, show_default=True, help="The table of the outbox.")
+    @click.option(
+        "--database-timeout",
+        type=click.FloatRange(0.1, 3600),
+        default=TIMEOUT_S,
+        envvar="COORD_OUTBOX_TIMEOUT",
+        show_default=True,
+        show_envvar=True,
+        help="Seconds that connecting and each statement may take.",
+    )
     @click.option("--space", help="Job space. Default: the application's.")
     @click.option(
         "--include",
@@ -58,7 +68,8 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
                 name: value for name, value in access().items() if value is not None
             }
             loaded.configure(endpoints or None, space=given.pop("space"), **given_access)
-            relay = Relay(Outbox(loaded, table), database, every_s=given.pop("every_s", 1.0))
+            every_s, timeout = given.pop("every_s", 1.0), given.pop("database_timeout")
+            relay = Relay(Outbox(loaded, table), database, every_s=every_s, timeout=timeout)
             try:
                 return command(relay, **given)
             except CoordError:

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.errors import MaybeDone, Misuse, Refused
+from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, WhenTaken
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox import relay as relay_module
@@ -105,6 +105,24 @@ def test_a_restored_row_and_one_enqueued_after_the_commit_are_not_enqueued_again
     db.execute("INSERT INTO coord_outbox VALUES (?, ?, ?, ?, ?, ?)", backup)
     db.commit()
     assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
+
+
+def test_a_program_enqueues_only_a_row_that_the_database_has_or_had(kit, db, url):
+    kept, relayed = outbox.add(db, ship.call(1)), outbox.add(db, ship.call(2))
+    db.execute("SAVEPOINT part")
+    undone = outbox.add(db, ship.call(3))
+    db.execute("ROLLBACK TO part")
+    with pytest.raises(Misuse, match="not committed yet"):
+        kept.enqueue(url)
+    db.commit()
+    with pytest.raises(Unavailable, match="cannot be read"):
+        kept.enqueue(lambda: sqlite3.connect(":memory:"))
+    assert kept.enqueue(url).result() == 1
+    assert (Relay(outbox, url).run_once(), relayed.enqueue(url).result()) == (2, 2)
+    with pytest.raises(Misuse, match="rolled back"):
+        app.wait(undone.enqueue_async(url))
+    assert orders(kit) == [1, 2]
+    assert undone.enqueue(url, read_row=False).result() == 3
 
 
 def test_a_relay_that_has_missed_a_receipt_is_stopped_by_the_cluster(kit, db, url, monkeypatch):

@@ -1,0 +1,170 @@
+"""A connection of a relay, for which nobody waits without a time limit.
+
+No driver has limits for all that can hang, and a function that connects has none that we could set.
+So the connection lives in a thread of its own, which is abandoned if it does not answer. The server
+gets limits too, because only it can release the locks of a relay that is frozen or cut off.
+"""
+
+import logging
+import socket
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from contextlib import suppress
+from contextvars import copy_context
+from math import ceil
+from queue import SimpleQueue
+from typing import Any, TypeVar
+
+from coord.workers.outbox.databases import Connect, descriptor_of, dialect_of, discard, execute
+
+R = TypeVar("R")
+TIMEOUT_S = 10.0
+GRACE_S = 2.0  # for work in progress when a relay is stopped
+IDLE_FACTOR = 2  # a transaction may pause so many times as long as a statement may take
+# Only for this transaction, because the session may be that of a pool. TCP's limit is for a server
+# that is blocked while it sends rows.
+_POSTGRES_LIMITS = (
+    "SELECT set_config(name, ms, true) FROM (VALUES ('statement_timeout', '{0}'),"
+    " ('idle_in_transaction_session_timeout', '{1}'), ('tcp_user_timeout', '{1}'))"
+    " AS limits (name, ms) WHERE current_setting(name, true) IS NOT NULL"
+)
+_MYSQL_LIMITS = ("innodb_lock_wait_timeout", "wait_timeout", "net_write_timeout")
+
+log = logging.getLogger("coord.workers")
+
+
+class TimedConnection:
+    """Connects at its first use. After any error, only `close` may be called.
+
+    Every method but `close` raises TimeoutError if the database has not answered within
+    `timeout_s`, or within GRACE_S once `stopping` is done. With `in_place`, it has no thread and no
+    such limit.
+    """
+
+    def __init__(
+        self, connect: Connect, timeout_s: float, stopping: Future[None], *, in_place: bool = False
+    ) -> None:
+        self._connect, self._timeout_s, self._stopping = connect, timeout_s, stopping
+        self._connection: Any = None
+        self._descriptor: int | None = None
+        """A duplicate, which cannot come to mean another socket when the driver closes its own."""
+        self._describing = threading.Lock()
+        self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
+        self._restore = ""
+        """The statement that gives a session of MySQL its own limits back."""
+        self._is_abandoned = False
+        self._closed = Future[None]()
+        self._in_place = in_place
+        if not in_place:
+            run = copy_context().run
+            threading.Thread(None, run, "outbox database", (self._serve,), daemon=True).start()
+
+    def call(self, work: Callable[[Any], R]) -> R:
+        """Call a function with the driver's connection."""
+        if self._in_place:
+            return work(self._connected())
+        done = Future[R]()
+        self._calls.put((lambda: work(self._connected()), done))
+        try:
+            self._wait(done)
+        except BaseException:
+            self._abandon()
+            raise
+        return done.result()
+
+    def execute(self, statement: str, values: Sequence[object] = ()) -> list[Sequence[Any]]:
+        """Run a statement with ? for its values, and return the rows that it selects."""
+        return self.call(lambda connection: execute(connection, statement, values))
+
+    def begin(self) -> str:
+        """Begin a transaction that the server ends if it pauses too long; return the dialect."""
+        return self.call(self._begin)
+
+    def commit(self) -> None:
+        """End the transaction."""
+        self.call(self._commit)
+
+    def close(self) -> None:
+        """Roll back and disconnect."""
+        self._calls.put(None)
+        if self._in_place:
+            self._serve()
+        elif not self._is_abandoned:
+            with suppress(TimeoutError):  # the thread is left to end by itself
+                self._wait(self._closed)
+
+    def _wait(self, done: Future[Any]) -> None:
+        wait((done, self._stopping), self._timeout_s, FIRST_COMPLETED)
+        if not done.done() and self._stopping.done():
+            if not wait((done,), GRACE_S).done:
+                raise TimeoutError("the relay was stopped before the database had answered")
+        elif not done.done():
+            raise TimeoutError(f"the database has not answered for {self._timeout_s:g} s")
+
+    def _abandon(self) -> None:
+        """Cut the connection, which lets the driver return, so that the thread can end."""
+        with self._describing, suppress(OSError):  # it may have been cut from the other end
+            self._is_abandoned = True
+            if self._descriptor is not None:
+                with socket.socket(fileno=socket.dup(self._descriptor)) as line:
+                    line.shutdown(socket.SHUT_RDWR)
+
+    # --- in the connection's thread ---------------------------------------------------------
+
+    def _serve(self) -> None:
+        while call := self._calls.get():
+            work, done = call
+            try:
+                done.set_result(work())
+            except BaseException as error:  # noqa: BLE001 - the caller raises it
+                done.set_exception(error)
+        with self._describing:  # from now on, a pool may give the connection to somebody else
+            descriptor, self._descriptor = self._descriptor, None
+        if descriptor is not None:
+            socket.close(descriptor)
+        try:
+            if self._is_abandoned or self._restore:
+                discard(self._connection)
+            if self._connection is not None:
+                self._connection.close()
+        except Exception as error:  # noqa: BLE001 - it is broken, and what broke it was raised
+            log.debug("a connection of the relay was not closed in order: %s", error)
+        finally:
+            self._closed.set_result(None)
+
+    def _connected(self) -> Any:
+        if self._connection is None:
+            self._connection = self._connect()
+            with self._describing:
+                if (descriptor := descriptor_of(self._connection)) is not None:
+                    self._descriptor = socket.dup(descriptor)
+            self._connection.commit()  # what has set it up
+        if self._is_abandoned:
+            raise TimeoutError
+        return self._connection
+
+    def _begin(self, connection: Any) -> str:
+        dialect, limit_s = dialect_of(connection), self._timeout_s
+        idle_s = IDLE_FACTOR * limit_s
+        if dialect != "sqlite":
+            # At a higher level, relays fail each other, and MySQL's locks hold up the writers.
+            execute(connection, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        if dialect == "postgresql":
+            execute(connection, _POSTGRES_LIMITS.format(ceil(limit_s * 1e3), ceil(idle_s * 1e3)))
+        elif dialect == "mysql":  # which has no settings for one transaction
+            (own,) = execute(connection, f"SELECT @@{', @@'.join(_MYSQL_LIMITS)}")
+            self._restore = _setting(*own)
+            execute(connection, _setting(limit_s, idle_s, idle_s))
+        return dialect
+
+    def _commit(self, connection: Any) -> None:
+        if self._restore:
+            execute(connection, self._restore)
+            self._restore = ""
+        connection.commit()
+
+
+def _setting(*seconds: float) -> str:
+    pairs = zip(_MYSQL_LIMITS, seconds, strict=True)
+    return "SET " + ", ".join(f"SESSION {name} = {ceil(value)}" for name, value in pairs)
