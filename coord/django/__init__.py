@@ -5,6 +5,7 @@ TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": {"enqueue": "
 
 backend.py implements Django's interface, for both frameworks (framework.py). It enqueues at a
 commit through commits.py, runs tasks through running.py, and reads them through results.py.
+In a deploy, signatures.py tells which worker takes a call, and releases.py whose schedules count.
 """
 
 from coord.lazy_names import lazy_names

@@ -48,6 +48,8 @@ from coord.django.results import (
 )
 from coord.django.running import job_function
 from coord.django.schedules import check_schedules, scheduled_tasks
+from coord.django.signals import send, send_async
+from coord.django.signatures import misfit
 from coord.errors import Misuse
 from coord.workers.app.call import Call
 from coord.workers.facade.app import App
@@ -200,7 +202,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         using = {name: value for name, value in using.items() if value}
         stored = {"args": normalize_json(list(args)), "kwargs": normalize_json(kwargs)}
         stored |= {"using": using} if using else {}
-        return Call(task.module_path, stored, options, Any, True, self.app.codecs)
+        fits = not misfit(task, args, kwargs)  # or it would wait for a release that takes it
+        return Call(task.module_path, stored, options, Any, fits, self.app.codecs)
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task when the option `enqueue` says; errors as for `App.enqueue`."""
@@ -230,14 +233,14 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         is_for_all = bool(self.outbox_databases)
         sent = call.with_headers({ROW_ID: row_id}) if is_for_all else call
         pending = Outbox(app).add(connections[using], sent, row_id=row_id)
-        # Only a relay knows the order of commits.
-        is_ordered = call.options.order or (
-            call.options.unique and is_for_all and not app.is_borrowed
+        is_ordered = bool(
+            call.options.order or (call.options.unique and is_for_all and not app.is_borrowed)
         )
 
         def committed() -> None:
-            job_id = None if is_ordered else take_shortcut(app, pending)
-            self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
+            exists, job_id = take_shortcut(app, row_id, using, is_ordered=is_ordered)
+            if exists:
+                self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
 
         if not (connections[using].in_atomic_block or transaction.get_autocommit(using)):
             return pending, self.enqueued(task, call, row_id)  # nothing tells of a manual commit
@@ -247,7 +250,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
     def enqueued(self, task: Any, call: Call[Any], job_id: str) -> Any:
         """Send the signal that a task is enqueued, and return its result."""
         result = self._new_result(task, call, job_id)
-        framework_of(task).signals.task_enqueued.send(type(self), task_result=result)
+        send(framework_of(task).signals.task_enqueued, type(self), result)
         return result
 
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
@@ -259,9 +262,9 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         # `asend` takes a turn in Django's one thread, which its own line for the log is not worth.
         receivers = [each[0][0] for each in signals.task_enqueued.receivers]
         if receivers == [id(signals.log_task_enqueued)]:
-            signals.task_enqueued.send(type(self), task_result=result)
+            send(signals.task_enqueued, type(self), result)
         else:
-            await signals.task_enqueued.asend(type(self), task_result=result)
+            await send_async(signals.task_enqueued, type(self), result)
         return result
 
     def get_result(self, result_id: str) -> Any:
@@ -320,11 +323,12 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         for number, name in enumerate(("coord.django", "django_tasks"), 1):
             if not apps.is_installed(name) and (number == 1 or IS_BACKPORT):
                 yield checks.Error(f"{name!r} is not in INSTALLED_APPS", id=f"coord.E00{number}")
+        outboxes: tuple[str, ...] = ()
         try:
             for address in self.app.endpoints:
                 if fault := address_fault("endpoint", address, reachable=True):
                     raise Misuse(fault)
-            if self.outbox_databases:
+            if outboxes := self.outbox_databases:
                 self._check_own_space()
             check_schedules(self.options)
         except (Misuse, ImproperlyConfigured, ImportError) as error:
@@ -339,6 +343,13 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                 f"tasks of TASKS[{self.alias!r}] can run before their transaction has committed",
                 hint='Set "enqueue" in its OPTIONS to "outbox", "on_commit" or "immediate".',
                 id="coord.W001",
+            )
+        for alias in filter(_fails_beside_a_writer, outboxes):
+            yield checks.Warning(
+                f'beside the relay, requests can fail with "database is locked" on {alias!r}',
+                hint=f'Add to settings.py: DATABASES["{alias}"].setdefault("OPTIONS", {{}})'
+                '["transaction_mode"] = "IMMEDIATE"',
+                id="coord.W002",
             )
 
     def _check_own_space(self) -> None:
@@ -431,6 +442,15 @@ async def _job_id(app: App, result_id: str) -> JobId | None:
 def _exact_unix_ms(at: datetime) -> float:
     """Keep microseconds as a fraction, because Django compares results by their `run_after` too."""
     return round(at.timestamp() * 1000, 3 if at.microsecond % 1000 else None)
+
+
+def _fails_beside_a_writer(alias: str) -> bool:
+    """Tell whether this is SQLite, where a transaction that has read cannot wait to write."""
+    connection = connections[alias]
+    if connection.vendor != "sqlite" or connection.is_in_memory_db():
+        return False
+    mode = connection.settings_dict["OPTIONS"].get("transaction_mode")
+    return str(mode).upper() not in ("IMMEDIATE", "EXCLUSIVE")
 
 
 def _check_queue(name: str) -> None:

@@ -17,9 +17,10 @@ from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.quota_guard import accepted_work
-from coord.workers.outbox.outbox import Pending
+from coord.workers.outbox.databases import execute
+from coord.workers.outbox.outbox import enqueue_ahead
 from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
-from coord.workers.outbox.rows import Row
+from coord.workers.outbox.rows import Row, Table, stored_row
 
 SHORTCUT_S = 0.25  # the longest that a request waits for the cluster
 PAUSE_S = 10.0  # after a failure, all rows are left to the relay for so long
@@ -78,12 +79,12 @@ class _Shortcut:
         self._open_until_s = 0.0
         self._tasks: set[asyncio.Task[JobId | None]] = set()
 
-    async def enqueue(self, pending: Pending[Any]) -> JobId | None:
+    async def enqueue(self, app: App, row_id: str, row: Row | None) -> JobId | None:
         now_s = time.monotonic()
         if now_s < self._open_until_s:
             return None
         is_probe = self._open_until_s > 0  # nobody waits again until one has succeeded
-        task = asyncio.create_task(self.attempt(pending))
+        task = asyncio.create_task(self.attempt(app, row_id, row))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         await asyncio.wait((task,), timeout=0 if is_probe else SHORTCUT_S)
@@ -92,11 +93,11 @@ class _Shortcut:
         self._open_until_s = now_s + PAUSE_S
         return None
 
-    async def attempt(self, pending: Pending[Any]) -> JobId | None:
+    async def attempt(self, app: App, row_id: str, row: Row | None) -> JobId | None:
         try:
-            job_id = (await pending.enqueue_async()).id
+            job_id = await enqueue_ahead(await app.store(), row_id, row)
         except CoordError as error:
-            log.warning("the row %s is left to the relay: %s", pending.id, error)
+            log.warning("the row %s is left to the relay: %s", row_id, error)
             is_up = isinstance(error, Misuse)  # only this row was refused, as by a quota
             self._open_until_s = 0.0 if is_up else time.monotonic() + PAUSE_S
             return None
@@ -107,8 +108,28 @@ class _Shortcut:
 _shortcuts: WeakKeyDictionary[App, _Shortcut] = WeakKeyDictionary()
 
 
-def take_shortcut(app: App, pending: Pending[Any]) -> JobId | None:
-    """Enqueue a committed row if the cluster answers quickly; None if it is left to the relay."""
+def take_shortcut(
+    app: App, row_id: str, using: str, *, is_ordered: bool = False
+) -> tuple[bool, JobId | None]:
+    """After a commit, enqueue what the database has of a row, if the cluster answers quickly.
+
+    Django also calls back after a commit that does not contain the row: if `savepoint_rollback` has
+    undone it, or if PostgreSQL has rolled back instead, because a statement had failed.
+
+    Args:
+        app: the application.
+        row_id: the id of the row.
+        using: the alias of its database.
+        is_ordered: leave it to the relay, which alone knows the order of commits.
+
+    Returns:
+        Whether the row is known to be committed, and its job if that exists.
+    """
+    row = stored_row(execute(connections[using], Table().read(1), [row_id]))
+    if row is not None and is_ordered:
+        return True, None
     if app.is_borrowed:  # a test must not depend on real time
-        return app.wait(_Shortcut().attempt(pending))
-    return app.wait(_shortcuts.setdefault(app, _Shortcut()).enqueue(pending))
+        job_id = app.wait(_Shortcut().attempt(app, row_id, row))
+    else:
+        job_id = app.wait(_shortcuts.setdefault(app, _Shortcut()).enqueue(app, row_id, row))
+    return row is not None or job_id is not None, job_id

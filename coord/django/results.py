@@ -122,7 +122,8 @@ def error_of(task: Any, cause: str) -> Any:
     named = (
         _CLASS.match(headline(cause[cause.find("Traceback") :])) if "Traceback" in cause else None
     )
-    path = _NO_EXCEPTION if named is None else named[1]
+    unnamed = "TypeError" if cause.startswith("bad arguments: ") else _NO_EXCEPTION
+    path = unnamed if named is None else named[1]
     return framework_of(task).base.TaskError(
         exception_class_path=path if "." in path else f"builtins.{path}",
         traceback=cause if named is None else cause.rstrip("\n") + "\n",

@@ -6,7 +6,9 @@ import socket
 import time
 import traceback
 from collections.abc import Callable
-from typing import Any
+from typing import Annotated, Any
+
+import msgspec
 
 from coord.django.framework import framework_of, normalize_json
 from coord.django.results import (
@@ -17,7 +19,9 @@ from coord.django.results import (
     set_running,
     set_status,
 )
-from coord.workers.app.context import Context, Snooze
+from coord.django.signals import send, send_async
+from coord.django.signatures import misfit, parameters_text, was_refused
+from coord.workers.app.context import Context, Misfit, Snooze
 from coord.workers.jobs.headers import ROW_ID
 
 _Stored = dict[str, Any]
@@ -33,38 +37,44 @@ def job_function(
         context: Context, args: list[Any], kwargs: _Stored, using: _Stored | None = None
     ) -> Any:
         result = _started(task(), alias, context, {"args": args, "kwargs": kwargs}, using)
-        signals.task_started.send(sender, task_result=result)
+        send(signals.task_started, sender, result)
         try:
             value = normalize_json(_call(result))
         except BaseException as error:
             _failed(result, context, error, restartable=restartable)
-            signals.task_finished.send(sender, task_result=result)  # its log reads the exception
+            send(signals.task_finished, sender, result)  # its log reads the exception
             raise
         _succeeded(result, value)
-        signals.task_finished.send(sender, task_result=result)
+        send(signals.task_finished, sender, result)
         return value
 
     async def run_async(
         context: Context, args: list[Any], kwargs: _Stored, using: _Stored | None = None
     ) -> Any:
         result = _started(task(), alias, context, {"args": args, "kwargs": kwargs}, using)
-        await signals.task_started.asend(sender, task_result=result)
+        await send_async(signals.task_started, sender, result)
         try:
             value = normalize_json(await _call(result))
         except BaseException as error:
             _failed(result, context, error, restartable=restartable)
-            await signals.task_finished.asend(sender, task_result=result)
+            await send_async(signals.task_finished, sender, result)
             raise
         _succeeded(result, value)
-        await signals.task_finished.asend(sender, task_result=result)
+        await send_async(signals.task_finished, sender, result)
         return value
 
-    return run_async if inspect.iscoroutinefunction(task().func) else run
+    function = run_async if inspect.iscoroutinefunction(task().func) else run
+    # Workers tell releases apart by a hash of these types, and offer a refused call to other ones.
+    takes = msgspec.Meta(description=parameters_text(task()))
+    function.__annotations__["kwargs"] = Annotated[_Stored, takes]
+    return function
 
 
 def _started(
     task: Any, alias: str, context: Context, stored: _Stored, using: _Stored | None
 ) -> Any:
+    if why := misfit(task, stored["args"], stored["kwargs"], below_decorators=False):
+        raise Misfit(f"{task.module_path}: {why}")
     task, job = as_enqueued(task, alias, context.queue, using), context.job
     result = new_result(
         task, alias, job.headers.get(ROW_ID, context.id), stored, job.created_unix_ms
@@ -85,6 +95,8 @@ def _succeeded(result: Any, value: object) -> None:
 
 
 def _failed(result: Any, context: Context, error: BaseException, *, restartable: bool) -> None:
+    if was_refused(result.task, error):
+        raise Misfit(f"{result.task.module_path}: {error}") from None
     runs_once = not restartable and context.max_attempts == 1 and context.position is None
     is_cut_off = runs_once and bool(context.stopping) and not isinstance(error, Snooze)
     if is_cut_off or context.is_failure(error):

@@ -52,7 +52,7 @@ def enqueue_in_transaction(
         app, call = cast("App", task.app), task.call(*args, **kwargs)
         pending = Outbox(app).add(connections[using], call)
         if call.options.order is None:
-            transaction.on_commit(lambda: take_shortcut(app, pending), using, robust=True)
+            transaction.on_commit(lambda: take_shortcut(app, pending.id, using), using, robust=True)
         return pending
     if isinstance(backend := task.get_backend(), Backend):
         return backend.add_to_outbox(task, args, kwargs, using)[0]

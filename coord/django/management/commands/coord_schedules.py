@@ -8,7 +8,7 @@ from coord.django.schedules import apply_schedules
 
 
 class Command(BackendCommand):
-    """Does what `coord_worker` does first."""
+    """Does what `coord_worker` does first, but also while a newer release runs."""
 
     help = "Store the schedules of periodic tasks, and remove those that have left the code."
 

@@ -2,10 +2,12 @@
 
 import asyncio
 import dataclasses
+import functools
 import io
 import socket
 import tempfile
 import unittest
+from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from importlib.util import find_spec
 from pathlib import Path
@@ -169,6 +171,36 @@ class Results(InKit, SimpleTestCase):
                 (Backend, result.id, each) for each in ("READY", "RUNNING", "SUCCESSFUL")
             ]
 
+    def test_a_receiver_that_raises_changes_no_outcome(self):
+        def broken(**_):
+            raise RuntimeError("of the receiver")
+
+        for receiver in (broken, functools.partial(broken)):
+            with ExitStack() as stack:
+                for signal in (signals.task_enqueued, signals.task_started, signals.task_finished):
+                    signal.connect(receiver)
+                    stack.callback(signal.disconnect, receiver)
+                logs = stack.enter_context(self.assertLogs(level="ERROR"))
+                for task in (tasks.echo, tasks.echo_async):
+                    result = self.ended(task.enqueue(1))
+                    assert (result.status, result.attempts) == ("SUCCESSFUL", 1)
+                assert sum("of the receiver" in each for each in logs.output) == 6
+                (error,) = self.ended(tasks.fail.enqueue("own")).errors
+                assert error.exception_class is tasks.OutOfStock
+
+    def test_a_call_that_fits_no_release_fails(self):
+        for task in (tasks.echo_async, tasks.for_tenant):
+            (error,) = self.ended(task.enqueue(1, 2, 3, tenant="a")).errors
+            assert error.exception_class is TypeError
+            assert error.traceback.startswith(f"bad arguments: {task.module_path}: ")
+
+    def test_a_decorator_may_change_the_arguments_and_a_task_may_raise_type_errors(self):
+        assert self.ended(tasks.for_tenant.enqueue(2, tenant="a")).return_value == "aa"
+        with self.assertLogs(level="ERROR"):
+            (error,) = self.ended(tasks.for_tenant.enqueue("b", tenant="a")).errors
+        assert "can't multiply" in error.traceback
+        assert "bad arguments" not in error.traceback
+
     def test_tasks_run_by_priority_and_not_before_their_time(self):
         get_app().jobs.pause("default")
         later = tasks.echo.using(run_after=START + timedelta(hours=1), priority=100).enqueue(
@@ -306,6 +338,17 @@ class Settings(SimpleTestCase):
         with self.modify_settings(INSTALLED_APPS={"remove": "coord.django"}):
             assert found() == ["coord.E001"]
 
+    def test_the_checks_name_the_line_that_sqlite_needs_beside_the_relay(self):
+        own = {"NAME": "site.db", "OPTIONS": {}}
+        with (
+            with_options(enqueue="outbox"),
+            mock.patch.dict(connections["default"].settings_dict, own),
+        ):
+            (warning,) = root.default_task_backend.check()
+            assert warning.id == "coord.W002"
+            exec(warning.hint.partition(": ")[2], {"DATABASES": {"default": own}})
+            assert list(root.default_task_backend.check()) == []
+
 
 class Transactions(InKit, TransactionTestCase):
     databases = frozenset({"default", "b"})
@@ -380,7 +423,7 @@ class PlainEnqueue(TransactionTestCase):
             tasks.echo.enqueue()
 
     def test_a_refused_row_does_not_leave_later_ones_to_the_relay(self):
-        full = mock.patch("coord.workers.Pending.enqueue_async", side_effect=Misuse("no room"))
+        full = mock.patch("coord.django.commits.enqueue_ahead", side_effect=Misuse("no room"))
         with (
             with_options(enqueue="outbox", space="full/"),
             full as tried,
@@ -398,7 +441,7 @@ class PlainEnqueue(TransactionTestCase):
             await asyncio.Event().wait()
 
         with with_options(enqueue="outbox"):
-            with mock.patch("coord.workers.Pending.enqueue_async", silent), transaction.atomic():
+            with mock.patch("coord.django.commits.enqueue_ahead", silent), transaction.atomic():
                 results = [tasks.echo.enqueue(number) for number in range(3)]
             assert (len(calls), job_id_of(results[0])) == (1, None)
             assert [tasks.echo.get_result(each.id) for each in results] == results

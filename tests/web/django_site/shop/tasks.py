@@ -1,5 +1,6 @@
 """Tasks of all kinds."""
 
+import functools
 import os
 import sys
 import threading
@@ -39,11 +40,27 @@ def fail(how):
 
 
 @task(takes_context=True)
-@job_options(max_attempts=3, backoff=Backoff(1), unique=Unique(), limits="order.{kwargs[order]}")
+@job_options(
+    max_attempts=3, backoff=Backoff(base=0.001), unique=Unique(), limits="order.{kwargs[order]}"
+)
 def shaky(context, order):
     if context.attempt < 3:
         raise ValueError(context.attempt)
     return context.task_result.id, len(context.task_result.errors)
+
+
+def with_tenant(function):
+    @functools.wraps(function)
+    def call(*args, tenant):
+        return function(tenant, *args)
+
+    return call
+
+
+@task
+@with_tenant
+def for_tenant(name, times):
+    return name * times
 
 
 @task
@@ -59,7 +76,7 @@ async def query_async():
 
 
 @task
-@job_options(max_attempts=3, backoff=Backoff(1), no_retry_for=[OutOfStock])
+@job_options(max_attempts=3, backoff=Backoff(base=0.001), no_retry_for=[OutOfStock])
 def reserve():
     current_job().progress(1, 2)
     raise OutOfStock if current_job().attempt == 2 else OSError

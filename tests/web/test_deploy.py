@@ -1,0 +1,132 @@
+"""Workers of two releases of a Django project, side by side."""
+
+import textwrap
+
+import pytest
+
+from coord.testing.local_cluster import wait_for
+from coord.workers import App, State
+from coord.workers.worker_registry import living_workers
+
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(400)]
+SETTINGS = """
+    import os
+    from importlib.util import find_spec
+    SECRET_KEY, USE_TZ = "test", True
+    INSTALLED_APPS = ["store", "coord.django"] + ["django_tasks"] * (not find_spec("django.tasks"))
+    OPTIONS = {"space": os.path.basename(os.environ["SCRATCH"]) + "/", "enqueue": "immediate"}
+    TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": OPTIONS}}
+"""
+HEAD = """
+    import functools, sys
+    from coord.django import periodic
+    from coord.django.framework import MAIN
+    task = MAIN.root.task
+    vars(sys.modules["__main__"]).update(GONE_S=0)  # of the program that waits to take over
+
+    def decorated(function):
+        @functools.wraps(function)
+        def call(*args, **kwargs):
+            return function(*args, **kwargs)
+        return call
+"""
+OLD = """
+    @periodic("0 3 * * *")
+    @task
+    def dropped(): ...
+    @task
+    def changed(): ...
+    @task
+    def mail(to): ...
+    @task
+    async def ring(to): ...
+    @task
+    @decorated
+    def bill(to): ...
+"""
+NEW = """
+    @periodic("0 4 * * *")
+    @task
+    def changed(): ...
+    @task
+    def mail(to, language="en"): ...
+    @task
+    async def ring(to, language="en"): ...
+    @task
+    @decorated
+    def bill(to, language="en"): ...
+"""
+
+
+class Deploy:
+    def __init__(self, start, app, folder):
+        self._start, self.app, self._folder = start, app, folder
+        for release, tasks in (("old", OLD), ("new", NEW)):
+            (folder / release / "store").mkdir(parents=True)
+            (folder / release / "settings.py").write_text(textwrap.dedent(SETTINGS))
+            (folder / release / "store/tasks.py").write_text(textwrap.dedent(HEAD + tasks))
+
+    def manage(self, release, *arguments):
+        settings = {"DJANGO_SETTINGS_MODULE": "settings"}
+        return self._start("-m", "django", *arguments, cwd=self._folder / release, **settings)
+
+    def worker(self, release):
+        process = self.manage(release, "coord_worker", "--", "-c", "1", "-n", release)
+        self.until(lambda: release in [each.name for each in self._workers()])
+        return process
+
+    def _workers(self):
+        return self.app.wait(
+            living_workers(self.app.wait(self.app.store()).client, self.app.places)
+        )
+
+    def schedules(self):
+        return [each.schedule.name.rpartition(".")[2] for each in self.app.schedules.list()]
+
+    def log(self):
+        return (self._folder / "log").read_text()
+
+    def until(self, holds):
+        wait_for(holds, 120, self.log)
+
+
+@pytest.fixture
+def deploy(start, endpoints, tmp_path):
+    with App(endpoints, space=f"{tmp_path.name}/") as app:
+        yield Deploy(start, app, tmp_path)
+
+
+def test_an_old_worker_leaves_the_calls_that_only_a_new_one_takes(deploy):
+    enqueue = """
+        from store.tasks import *
+        for each in (mail, ring, bill):
+            each.enqueue("ann", language="de")
+            each.enqueue("bob", "fr")
+    """
+
+    def count(state):
+        return deploy.app.jobs.counts("default")[state]
+
+    deploy.worker("old")
+    assert deploy.manage("new", "shell", "-c", textwrap.dedent(enqueue)).wait() == 0
+    deploy.until(lambda: count(State.PARKED) + count(State.DEAD) == 6)
+    deploy.worker("new")
+    deploy.until(lambda: count(State.DONE) + count(State.DEAD) == 6)
+    assert count(State.DONE) == 6, deploy.log()
+
+
+def test_the_schedules_are_those_of_the_newest_release_that_runs(deploy):
+    old = deploy.worker("old")
+    assert deploy.schedules() == ["dropped"]
+    new = deploy.worker("new")
+    assert deploy.schedules() == ["changed"]
+    starting = deploy.app.places.space + b"release/django.default/starting/"
+    client = deploy.app.wait(deploy.app.store()).client
+    assert deploy.app.wait(client.delete(starting, prefix=True)).deleted  # as after half a minute
+    old.terminate()
+    old.wait()
+    deploy.worker("old")
+    assert deploy.schedules() == ["changed"]
+    assert "a newer release runs" in deploy.log()
+    new.terminate()  # a rollback
+    deploy.until(lambda: deploy.schedules() == ["dropped"])
