@@ -94,7 +94,7 @@ class Chords:
         value = results.encode([task, state, results.encode_result(result, state)])
         index = NO_INDEX if request.group_index is None else f"{int(request.group_index):08d}"
         store_part = partial(self._store_part, group, f"{index}-{task}", value)
-        if results.cluster.run_after_task(lambda: self._leases.retrying(store_part)):
+        if results.cluster.run(self._leases.retrying(store_part)):
             self._end(group, maybe_signature(request.chord, app=results.app))
 
     async def _store_part(self, group: str, name: str, value: str | bytes) -> bool:
@@ -174,7 +174,7 @@ class Chords:
             ChordError: one of its tasks has failed.
         """
         results = self._results
-        saved, *parts = results.cluster.run_after_task(lambda: self._saved_and_parts(group))
+        saved, *parts = results.cluster.run(self._saved_and_parts(group))
         if not parts:
             return None
         found = list(map(self._decode, parts))

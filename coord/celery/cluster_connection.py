@@ -9,17 +9,17 @@ import logging
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import coord
 from coord.celery.address import Address
+from coord.celery.patience import RECORDING_S, PatientClient, patience_s, patiently, recording
+from coord.celery.patience import RETRY_S as RETRY_S
 from coord.client.client import Client
-from coord.errors import ErrorCode, MaybeDone, Unavailable
-from coord.recipes.parts.waits import pause_before_retry
+from coord.errors import CoordError, ErrorCode, Unavailable
 
-TRIES_AFTER_TASK = 6
-"""Each lasts 10 s, the client's timeout."""
-RETRY_S = 0.2
+TRIES_AFTER_TASK = round(RECORDING_S / 10)
+"""RECORDING_S in timeouts of the client, for programs that import it."""
 
 R = TypeVar("R")
 log = logging.getLogger("coord.celery")
@@ -42,16 +42,19 @@ class ClusterConnection:
             address.endpoints or None, read_from="leader", use_reserve=use_reserve, **address.access
         )
         self._portal = self._blocking._portal
-        self.client: Client = self._blocking._client
+        self.client = cast(Client, PatientClient(self._blocking._client))
         """For coroutines that are passed to `run`."""
         try:
-            self._blocking.get(address.prefix, timeout_ms=timeout_ms)
+            self.run(self._greet(address, timeout_ms))
         except BaseException:
             self._blocking.close()
             raise
         # The collector may run on any thread, also the client's own, which cannot wait for its end.
         closer = threading.Thread(target=self._blocking.close, name="coord-close", daemon=True)
         weakref.finalize(self, self._portal.call_soon, closer.start).atexit = False
+
+    async def _greet(self, address: Address, timeout_ms: float | None) -> None:
+        await self.client.get(address.prefix, timeout_ms=timeout_ms)
 
     @property
     def is_usable(self) -> bool:
@@ -72,28 +75,23 @@ class ClusterConnection:
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine on the client's thread and return its result.
 
+        On behalf of a worker's task, it outlasts an outage; see patience.py.
+
         Raises:
             Unavailable: the connection is closed, or belongs to the parent process.
         """
         try:
             self.check_usable()
-        except Unavailable:
+            wait_s = patience_s()
+        except CoordError:
             work.close()
             raise
-        return self._portal.run(work)
+        return self._portal.run(patiently(work, wait_s) if wait_s else work)
 
     def run_after_task(self, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Run a coroutine that records what a task did, and try for about a minute.
-
-        The task has run and may not run again, so its result would otherwise be lost in an outage.
-
-        Args:
-            work: creates the coroutine for each try; repeating it must have no further effect.
-
-        Raises:
-            CoordError: the last try failed.
-        """
-        return self.run(_repeated(work))
+        """Create a coroutine that records what a task did, and `run` it within `recording`."""
+        with recording():
+            return self.run(work())
 
     def call_soon(self, callback: Callable[..., object], *args: object) -> None:
         """Call a function on the client's thread without waiting; ignored if it is not usable."""
@@ -102,13 +100,3 @@ class ClusterConnection:
     def close(self) -> None:
         """Close the client; does nothing in a forked child."""
         self._blocking.close()
-
-
-async def _repeated(work: Callable[[], Coroutine[Any, Any, R]]) -> R:
-    for _ in range(TRIES_AFTER_TASK - 1):
-        try:
-            return await work()
-        except (Unavailable, MaybeDone) as error:
-            log.warning("the cluster does not answer; trying again to record a task: %s", error)
-            await pause_before_retry(error, RETRY_S)
-    return await work()

@@ -16,6 +16,7 @@ from coord.celery.batch import collecting, current_batch
 from coord.celery.broker import Broker, Publication
 from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.patches import wrap_once
+from coord.celery.patience import patience_s, patiently
 from coord.errors import CoordError, MaybeDone, Misuse
 
 MESSAGES_MAX = 256
@@ -51,7 +52,7 @@ class Pipeline:
             self._cluster = cluster
         if cluster is not self._cluster or not cluster.is_usable:
             return False
-        cluster.call_soon(self._start, broker, publication)
+        cluster.call_soon(self._start, broker, publication, patience_s())
         self._messages += 1
         self._bytes += len(publication.message.value)
         if self._messages >= MESSAGES_MAX or self._bytes >= BYTES_MAX:
@@ -75,8 +76,9 @@ class Pipeline:
         except CoordError as error:
             raise OperationalError(f"not all tasks of a group were sent: {error}") from error
 
-    def _start(self, broker: Broker, publication: Publication) -> None:
-        task = asyncio.create_task(self._send(broker, publication), name="celery group")
+    def _start(self, broker: Broker, publication: Publication, wait_s: float) -> None:
+        sending = patiently(self._send(broker, publication), wait_s, warn=False)  # `wait` does
+        task = asyncio.create_task(sending, name="celery group")
         self._sending.add(task)
         task.add_done_callback(self._sending.discard)
 

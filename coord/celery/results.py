@@ -23,6 +23,7 @@ from coord.celery.address import address_of
 from coord.celery.chords import Chords
 from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.passwords import hide_passwords
+from coord.celery.patience import recording
 from coord.celery.pipeline import send_groups_at_once
 from coord.celery.result_consumer import ResultConsumer, tasks_of
 from coord.celery.result_store import ResultStore
@@ -121,6 +122,11 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         else:  # the message of a chord's task is deleted only after the chord has counted the task
             super().mark_as_done(task_id, result, request, store_result, state)
 
+    @recording()
+    def mark_as_failure(self, *args: Any, **kwargs: Any) -> None:
+        """Store a failure, pass it on to the task's chain and chord, and send its callbacks."""
+        super().mark_as_failure(*args, **kwargs)
+
     def _store_result(
         self,
         task_id: str,
@@ -157,6 +163,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
             )
         return result
 
+    @recording()
     def _write_meta(self, task_id: str, meta: dict[str, Any], message: Sequence[TxnOp]) -> None:
         meta["task_id"] = bytes_to_str(task_id)
         key, value = self.get_key_for_task(task_id), self.encode(meta)
@@ -165,9 +172,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         if meta["status"] == states.STARTED:  # the task need not wait for this
             self.cluster.call_soon(store.write_soon, key, value, ttl_ms)
             return
-        self.cluster.run_after_task(
-            lambda: store.write(key, value, ttl_ms, is_success=is_success, also=message)
-        )
+        self.cluster.run(store.write(key, value, ttl_ms, is_success=is_success, also=message))
 
     def _ttl_ms(self, state: str = states.SUCCESS) -> int:
         expires_s = self.expires
@@ -232,6 +237,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         """Store the structure of a header that contains groups."""
         self._chords.store_structure(header_result_args)
 
+    @recording()
     def on_chord_part_return(self, request: Any, state: str, result: Any, **kwargs: Any) -> None:
         """Count a finished task of a header. After the last one, send the body."""
         self._chords.count(request, state, result)

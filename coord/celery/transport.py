@@ -16,6 +16,7 @@ from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.consumer import Delivery
 from coord.celery.keys import Keys
 from coord.celery.passwords import hide_passwords
+from coord.celery.patience import outage_s
 from coord.celery.pipeline import send_groups_at_once
 from coord.celery.unsupported import EXCHANGE_TYPES, check_options
 from coord.celery.worker_features import DRIVER, enable_worker_features
@@ -39,6 +40,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
       time.
     * `stop_at_lease_end`: give the messages up when the cluster has not answered for that long. By
       default, they are kept until the cluster says that the lease has ended.
+    * `outage_seconds` (no limit): how long a worker's task waits for a cluster that is away.
     * `lowest_priority_first`: deliver priority 0 before 9, as Redis does. By default 9 comes first,
       as with AMQP, unless `priority_steps` is set, an option for Redis.
     * `deadletter_queue`: gets the messages for which a direct or topic exchange has no queue,
@@ -94,6 +96,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         timeout_s = self.client.connect_timeout
         self.address = address = connection_address(self.client, self.scheme)
         check_options(options, address.space)
+        outage_s(options)  # a mistake shows when the worker starts
         # A task that sends its retry or its successor is a part of draining the backlog.
         is_task = "celery" in sys.modules and bool(sys.modules["celery"].current_task)
         self.cluster = ClusterConnection(

@@ -81,15 +81,17 @@ def test_the_tasks_of_a_chord_are_sent_while_their_generator_runs(
 
 def test_a_result_is_stored_after_an_outage(app: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
     backend: Any = app.backend
-    write, outages = backend.store.write, [ErrorCode.TIMED_OUT, ErrorCode.TIMED_OUT]
+    client = backend.cluster._blocking._client
+    write, outages = client.txn, [ErrorCode.TIMED_OUT, ErrorCode.TIMED_OUT]
 
-    async def written(*args: Any, **kwargs: Any) -> None:
+    async def written(*args: Any, **kwargs: Any) -> Any:
         if outages:
             raise Unavailable("no node answers", outages.pop())
-        await write(*args, **kwargs)
+        return await write(*args, **kwargs)
 
-    monkeypatch.setattr(backend.store, "write", written)
+    monkeypatch.setattr(client, "txn", written)
     backend.mark_as_done("task", 3)
+    assert not outages
     assert app.AsyncResult("task").get(timeout=PATIENCE_S) == 3
 
 

@@ -1,0 +1,107 @@
+"""How a worker waits for the cluster on behalf of a task, whose message may be gone already.
+
+Celery has no point at which it would send a task's retry, replacement, callbacks or result again.
+So each single request waits, whichever of them it belongs to, and also the one that connects. It
+waits within the client, which repeats a write under the same number: the cluster applies it once.
+"""
+
+import asyncio
+import logging
+import math
+import sys
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, TypeVar
+
+from coord.client.client import Client
+from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.protocol.limits import WRITER_TTL_MS
+from coord.recipes.parts.waits import pause_before_retry
+
+OPTION = "outage_seconds"
+RECORDING_S = 60.0
+"""For states that are stored outside of a task, as by a worker's main process, which must go on."""
+RETRY_S = 0.2
+WARN_S = 10.0
+_TRY_MS_MAX = WRITER_TTL_MS / 2  # the cluster remembers its answers for longer
+_REQUESTS = frozenset({"get", "put", "delete", "txn", "grant"})
+
+R = TypeVar("R")
+log = logging.getLogger("coord.celery")
+_least_s = ContextVar("coord_celery_recording", default=0.0)
+_until_s = ContextVar("coord_celery_deadline", default=0.0)
+
+
+@contextmanager
+def recording() -> Iterator[None]:
+    """Let this thread wait for at least RECORDING_S, while it records what a task did."""
+    token = _least_s.set(RECORDING_S)
+    try:
+        yield
+    finally:
+        _least_s.reset(token)
+
+
+def outage_s(options: Any) -> float:
+    """Return how long tasks wait, according to the options of the transport.
+
+    Raises:
+        Misuse: the option is no number of seconds.
+    """
+    given = (options or {}).get(OPTION)
+    try:
+        found = math.inf if given is None else float(given)
+    except (TypeError, ValueError):
+        found = math.nan
+    if not found >= 0:
+        raise Misuse(f"{OPTION} {given!r:.100}: seconds, from 0", ErrorCode.INVALID_OPTION)
+    return found
+
+
+def patience_s() -> float:
+    """Return how long this thread waits for the cluster; 0 for as long as any client."""
+    state = sys.modules.get("celery._state")  # kombu can be used without Celery
+    task = state.get_current_worker_task() if state else None
+    if task is None or task.request.is_eager:
+        return _least_s.get()
+    return max(_least_s.get(), outage_s(task.app.conf.broker_transport_options))
+
+
+async def patiently(work: Coroutine[Any, Any, R], wait_s: float, *, warn: bool = True) -> R:
+    """Await a coroutine whose requests through a `PatientClient` wait for so long together."""
+    text = "a task waits for the cluster, which has not answered for %g s"
+    warning = asyncio.get_running_loop().call_later(WARN_S, log.warning, text, WARN_S)
+    if not warn:
+        warning.cancel()
+    token = _until_s.set(time.monotonic() + wait_s if wait_s else 0.0)
+    try:
+        return await work
+    finally:
+        _until_s.reset(token)
+        warning.cancel()
+
+
+class PatientClient:
+    """Stands for a client. Within `patiently`, its requests outlast an outage."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._client, name)
+        return partial(_outlast, found) if name in _REQUESTS and _until_s.get() else found
+
+
+async def _outlast(request: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
+    while (left_ms := (_until_s.get() - time.monotonic()) * 1000) > 0:
+        try:
+            return await request(*args, **options | {"timeout_ms": min(left_ms, _TRY_MS_MAX)})
+        except (Unavailable, MaybeDone) as error:
+            if time.monotonic() + RETRY_S >= _until_s.get():
+                raise
+            log.warning("a task still waits for the cluster: %s", error)
+            await pause_before_retry(error, RETRY_S)
+    return await request(*args, **options)

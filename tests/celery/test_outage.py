@@ -1,0 +1,75 @@
+"""What a worker does for a task outlasts an outage; benchmarks/celery_outages.py draws more."""
+
+import asyncio
+import math
+import threading
+from contextlib import ExitStack
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from celery import Celery
+
+from coord.celery import patience
+from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.testing.local_cluster import wait_for
+from tests.celery.canvases import ALL_TASKS, FIRST_TASKS, UNDISTURBED, Site, send_all
+
+
+@pytest.mark.long
+@pytest.mark.integration
+@pytest.mark.timeout(400)
+def test_canvases_end_as_usual_if_their_first_tasks_end_while_the_store_is_away(tmp_path):
+    with ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        (tmp_path / "gate").touch()
+        results = send_all(site.app)
+        site.start_worker("-P", "threads", "-c", str(FIRST_TASKS))
+        wait_for(lambda: len(site.runs()) == FIRST_TASKS, 90, site.log)
+        cluster = site.app.backend.cluster
+
+        def is_acknowledged() -> bool:
+            held = cluster.run(cluster.client.get(b"celery/held/", prefix=True)).kvs
+            return not any(b"/celery/" in kv.key for kv in held)
+
+        wait_for(is_acknowledged, 60, site.log)
+        with site.store_away():
+            (tmp_path / "gate").unlink()
+            threading.Event().wait(30)  # the outage
+        assert site.outcomes(results) == UNDISTURBED, site.log()
+        assert list(site.runs().values()) == [1] * ALL_TASKS
+        assert "a task waits for the cluster" in site.log()
+
+
+@pytest.mark.parametrize(("options", "wait_s"), [({}, math.inf), ({"outage_seconds": "5"}, 5)])
+def test_only_the_task_of_a_worker_waits(options, wait_s):
+    with Celery(set_as_current=False, broker_transport_options=options) as app:
+        task = app.task(name="wait", shared=False, lazy=False)(patience.patience_s)
+        task.push_request(called_directly=False)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("celery._state.get_current_worker_task", lambda: task)
+            assert patience.patience_s() == wait_s
+        assert (task.apply().result, patience.patience_s()) == (0, 0)
+        with patience.recording():
+            assert patience.patience_s() == 60
+
+
+@pytest.mark.parametrize("given", [-1, "soon", math.nan])
+def test_a_wrong_limit_is_named(given):
+    with pytest.raises(Misuse, match="outage_seconds"):
+        patience.outage_s({"outage_seconds": given})
+
+
+def test_a_request_is_repeated_until_the_client_is_closed_or_the_time_is_over():
+    def get(*answers, wait_s=math.inf):
+        client = patience.PatientClient(Mock(get=AsyncMock(side_effect=answers)))
+
+        async def ask():
+            return await client.get(b"key")
+
+        return asyncio.run(patience.patiently(ask(), wait_s))
+
+    assert get(Unavailable(), MaybeDone(), "value") == "value"
+    with pytest.raises(Unavailable, match="closed"):
+        get(Unavailable("closed", ErrorCode.STOPPING), "value")
+    with pytest.raises(Unavailable):
+        get(Unavailable(), "value", wait_s=0.01)
