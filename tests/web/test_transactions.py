@@ -22,7 +22,7 @@ SEEDS = pytest.mark.parametrize("seed", range(int(os.environ.get("TRANSACTION_SE
 
 @SEEDS
 @KINDS
-def test_under_django(kind, seed, server, start, tmp_path):
+def test_the_jobs_equal_the_committed_rows_under_django(kind, seed, server, start, tmp_path):
     port = "" if kind == "sqlite" else str(server(kind).port)
     process = start(
         str(HERE / "drawn_transactions.py"),
@@ -79,7 +79,9 @@ class Alchemy:
 
 @SEEDS
 @KINDS
-def test_under_sqlalchemy(kind, seed, server, endpoints, tmp_path):
+def test_the_jobs_equal_the_committed_rows_under_sqlalchemy(
+    kind, seed, server, endpoints, tmp_path
+):
     url = f"sqlite:///{tmp_path}/db" if kind == "sqlite" else server(kind).url
     engine = sqlalchemy.create_engine(url.replace("postgresql:", "postgresql+psycopg:"))
     name = f"t{uuid.uuid4().hex}"
