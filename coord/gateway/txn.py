@@ -15,6 +15,7 @@ from coord.protocol.requests import (
     CompareTarget,
     DeleteRange,
     DeleteReply,
+    FoldersReply,
     GiveBackReply,
     Put,
     PutReply,
@@ -234,5 +235,7 @@ def _op_responses(replies: Iterable[TxnOpReply], branch: Iterable[Message]) -> I
         elif isinstance(reply, DeleteReply):
             yield _Op(response_delete_range=delete_response(reply, header))
         else:
-            assert not isinstance(reply, GiveBackReply | SizeReply), "never requested"
+            assert not isinstance(reply, GiveBackReply | SizeReply | FoldersReply), (
+                "never requested"
+            )
             yield _Op(response_range=range_response(reply, header))

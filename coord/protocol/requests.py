@@ -105,6 +105,7 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
 
     `value_prefix` omits keys whose values do not begin with it. It is ignored by the same ones.
     So is `size`, which asks for a SizeReply about the current keys, whatever the other options are.
+    So is `folder_depth`, which asks for a FoldersReply: a folder is a key up to so many slashes.
     """
 
     key: Key
@@ -122,6 +123,7 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
     claimed: bool = False
     value_prefix: Annotated[bytes, Meta(max_length=limits.KEY_BYTES_MAX)] = b""
     size: bool = False
+    folder_depth: Count = 0
 
 
 class Compare(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -424,10 +426,7 @@ class TxnReply(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     revision: int
     succeeded: bool
-    replies: tuple[
-        "PutReply | DeleteReply | RangeReply | TxnReply | ClaimReply | GiveBackReply | SizeReply",
-        ...,
-    ]
+    replies: tuple["TxnOpReply", ...]
 
 
 class ClaimReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
@@ -453,6 +452,18 @@ class SizeReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=19):
     revision: int
     count: int
     size_bytes: int
+    next_key: bytes = b""
+
+
+class FoldersReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=18):
+    """The folders of a range before `next_key`, and the number of keys that each has in the range.
+
+    `next_key` is empty at the end of the range.
+    """
+
+    revision: int
+    folders: tuple[bytes, ...]
+    counts: tuple[int, ...]
     next_key: bytes = b""
 
 
@@ -731,7 +742,16 @@ class ErrorReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=31)
     detail: str = ""
 
 
-TxnOpReply = PutReply | DeleteReply | RangeReply | TxnReply | ClaimReply | GiveBackReply | SizeReply
+TxnOpReply = (
+    PutReply
+    | DeleteReply
+    | RangeReply
+    | TxnReply
+    | ClaimReply
+    | GiveBackReply
+    | SizeReply
+    | FoldersReply
+)
 Reply = (
     PutReply
     | DeleteReply
@@ -740,6 +760,7 @@ Reply = (
     | ClaimReply
     | GiveBackReply
     | SizeReply
+    | FoldersReply
     | CompactReply
     | LeaseGrantReply
     | LeaseRevokeReply

@@ -7,6 +7,7 @@ from coord.errors import ErrorCode
 from coord.protocol import limits
 from coord.protocol.requests import (
     ClaimReply,
+    FoldersReply,
     LeaseList,
     LeaseListReply,
     LeaseTimeToLive,
@@ -19,6 +20,7 @@ from coord.protocol.requests import (
     Txn,
 )
 from coord.store.by_number import wants_an_end
+from coord.store.folders import read_folders
 from coord.store.keyspace import Keyspace
 from coord.store.range_size import read_size
 from coord.store.ranges import PART_KEYS, is_long, read_in_parts, read_range
@@ -71,7 +73,8 @@ def answer_read(state: State, op: ReadOp) -> Reply:
 def begin_long_read(state: State, op: ReadOp) -> Iterator[Reply | None] | None:
     """Start a long read that is answered in parts; None for any other read."""
     if type(op) is Range:
-        return read_in_parts(state.space, op) if not op.size and is_long(state.space, op) else None
+        is_paged = op.size or op.folder_depth
+        return read_in_parts(state.space, op) if not is_paged and is_long(state.space, op) else None
     if type(op) is Txn and is_read_only(op):
         ends = [each for each in _ranges(op) if each.revision <= 0 and wants_an_end(each)]
         long = [each for each in ends if is_long(state.space, each)]
@@ -96,9 +99,11 @@ def _after_ordering(state: State, op: Txn, ends: list[Range]) -> Iterator[Reply 
     yield answer_read(state, op)
 
 
-def _read(space: Keyspace, op: Range) -> RangeReply | ClaimReply | SizeReply:
+def _read(space: Keyspace, op: Range) -> RangeReply | ClaimReply | SizeReply | FoldersReply:
     if op.size:
         return read_size(space, op)
+    if op.folder_depth:
+        return read_folders(space, op)
     if not op.claimed:
         return read_range(space, op)
     keys = space.claimed.get(op.key, ())

@@ -46,7 +46,7 @@ class Saved(Triplets):
         random, store, other = self.random, self.feed.store, self.unpacked.store
         at = random.randint(max(store.compact_revision, 1), store.revision)
         op = Draws(random, self.twin).read()
-        if type(op) is not Range or op.size or op.claimed:
+        if type(op) is not Range or op.size or op.claimed or op.folder_depth:
             return
         self.seen["archived"] += not store._space.history.can_read(at)
         op = replace(op, revision=at)

@@ -1,0 +1,13 @@
+"""What a folder of keys is, for members and clients alike."""
+
+
+def folder_of(key: bytes, depth: int) -> tuple[bytes, bytes]:
+    """Return a key up to and with its `depth`-th slash, and the first key after that folder.
+
+    A key with fewer slashes stands for itself.
+    """
+    parts = key.split(b"/", depth)
+    if len(parts) <= depth:
+        return key, key + b"\0"
+    stem = key[: -len(parts[-1]) - 1]
+    return stem + b"/", stem + b"0"  # the byte after the slash

@@ -1,0 +1,30 @@
+"""Lists the folders in a range with the number of their keys, a bounded page at a time.
+
+The work grows with the number of folders, not with that of their keys.
+"""
+
+from coord.protocol.folders import folder_of
+from coord.protocol.requests import FoldersReply, Range
+from coord.store.keyspace import Keyspace
+from coord.store.scan import next_bytes
+from coord.store.spans import high_of
+
+PAGE_FOLDERS = 512
+
+
+def read_folders(space: Keyspace, op: Range) -> FoldersReply:
+    """Answer a Range with `folder_depth`, from the current keys."""
+    low, high = op.key, high_of(op.range_end) if op.range_end else next_bytes(op.key)
+    names: list[bytes] = []
+    counts: list[int] = []
+    while (high is None or low < high) and (found := space.first(low, high, 1)):
+        if len(names) == PAGE_FOLDERS:
+            break
+        name, end = folder_of(found[0].key, op.folder_depth)
+        names.append(name)
+        counts.append(space.count(low, end if high is None else min(end, high)))
+        low = end
+    else:
+        low = b""
+    space.account.charge_scan(len(names))
+    return FoldersReply(space.revision, tuple(names), tuple(counts), low)
