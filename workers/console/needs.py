@@ -22,6 +22,7 @@ from coord.workers.pipelines.job_explanation import GATE
 from coord.workers.pipelines.run import RUN_ENDED
 from coord.workers.views.pipeline_text import at_work
 
+SHOWN_MAX = 200
 EXPLAINED_MAX = 20  # gates, and pipelines, checked for missing approvals
 
 
@@ -66,11 +67,16 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
     by_subject = sorted(serious, key=lambda finding: finding.about)
     approvals = [need async for need in _pipelines(console, overview)]
     gated = _gated_queues(overview) | {f"pipeline {need.name}" for need in approvals}
-    needs = [
-        _need(overview, facts.runs, about, list(some))
+    subjects = [
+        (about, list(some))
         for about, some in groupby(by_subject, key=lambda finding: finding.about)
         if about not in gated
     ]
+    subjects.sort(key=lambda each: each[1][0].severity is not Severity.ERROR)
+    needs = [_need(overview, facts.runs, *each) for each in subjects[:SHOWN_MAX]]
+    if others := len(subjects[SHOWN_MAX:]):
+        text = f"{others} more need attention; coord doctor lists them all"
+        needs.append(Need("warning", "others", "", (text,)))
     needs += [need async for need in _gates(console)]
     needs += approvals
     order = ("error", "warning", "waits")

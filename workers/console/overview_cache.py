@@ -12,6 +12,7 @@ from coord.workers.overview.reader import read_overview
 from coord.workers.overview.values import Overview, Rates, rates
 
 FRESH_MS = 250  # how long an overview is used again
+REST = 4  # a large one is used again for so many times as long as reading it took
 SAMPLES_MAX = 600
 SAMPLE_MS = 1_000  # between two samples
 
@@ -43,6 +44,7 @@ class OverviewCache:
         self._store = store
         self._reading = asyncio.Lock()
         self._last: Overview | None = None
+        self._fresh_ms = FRESH_MS
         self._sampled: Overview | None = None
         self._rates = Rates({}, {})
         self.samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
@@ -52,8 +54,9 @@ class OverviewCache:
         """Return the overview, and the rates at which attempts end."""
         async with self._reading:
             now_unix_ms = self._store.site.timer.now_unix_ms()
-            if self._last is None or now_unix_ms - self._last.unix_ms >= FRESH_MS:
+            if self._last is None or now_unix_ms - self._last.unix_ms >= self._fresh_ms:
                 self._last = await read_overview(self._store)
+                self._fresh_ms = max(FRESH_MS, REST * (self._last.unix_ms - now_unix_ms))
                 await self._sample(self._last)
             return self._last, self._rates
 

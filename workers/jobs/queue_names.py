@@ -1,8 +1,8 @@
 """Finds the names of queues, of which no list is stored."""
 
 from coord.auth.records import Access
-from coord.client import ops
-from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.key_counts import count_by_folder
 from coord.workers.interfaces import permissions_of
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import is_name
@@ -10,14 +10,13 @@ from coord.workers.jobs.names import is_name
 
 async def stored_queues(client: KeyStore, places: KeyLayout) -> list[str]:
     """Return the names of all queues that have any data, in order."""
-    prefix = places.queues
-    start, end = prefix, ops.prefix_end(prefix)
-    names = []
-    while kv := only(await client.get(start, range_end=end, limit=1)):
-        name = kv.key.removeprefix(prefix).partition(b"/")[0].decode()
-        names.append(name)
-        start = ops.prefix_end(places.queue(name).prefix)
-    return sorted(names)
+    folders = await count_by_folder(client, places.queues)
+    return sorted({queue_of_key(places, folder) for folder in folders})
+
+
+def queue_of_key(places: KeyLayout, key: bytes) -> str:
+    """Return the name of the queue that a key or folder belongs to."""
+    return key.removeprefix(places.queues).partition(b"/")[0].decode()
 
 
 async def permitted_queues(client: KeyStore, places: KeyLayout) -> list[str]:

@@ -12,6 +12,7 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
@@ -104,7 +105,12 @@ async def read_limits(
                 ops.txn(success=[ops.get(places.rule(each)) for each in rule_names(name)]),
                 ops.get(places.bucket(name)),
                 ops.get(places.admitted(name), prefix=True, count_only=True),
-                ops.get(places.waiting(name), prefix=True, limit=windows[name]),
+                ops.get(
+                    places.waiting(name),
+                    prefix=True,
+                    limit=windows[name],
+                    count_only=not windows[name],
+                ),
             ]
         reply = await client.txn(success=reads)
         answers = iter(reply.replies)
@@ -112,7 +118,7 @@ async def read_limits(
             rule = _rule(name, next(answers))
             bucket, admitted, waiting = (_read(next(answers)) for _ in range(3))
             kvs = list(waiting.kvs)
-            if waiting.more and queue_of(name) is None:
+            if kvs and waiting.more and queue_of(name) is None:
                 waiting_at = places.waiting(name)
                 kvs += await _of_other_queues(client, waiting_at, kvs[-1].key, windows[name])
             views[name] = _view(places, name, (rule, bucket, admitted, waiting), kvs, now_unix_ms)
@@ -125,16 +131,18 @@ async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
     Those of debounce and order keys are left out: there may be one for each job.
     """
     prefix = places.limits
-    start, end = prefix, ops.prefix_end(prefix)
+    skipped = sorted(prefix + name.encode() for name in BUILT_IN_LIMITS)
     names: dict[str, None] = {}
-    while True:
-        reply = await client.get(start, range_end=end, limit=LIMITS_MAX)
-        names.update(dict.fromkeys(name_of(places, kv.key) for kv in reply.kvs))
-        if not reply.more:
-            return [name for name in names if not name.startswith(BUILT_IN_LIMITS)]
-        last = next(reversed(names))
-        built_in = next(filter(last.startswith, BUILT_IN_LIMITS), "")
-        start = ops.prefix_end(prefix + built_in.encode() if built_in else places.limit(last))
+    for start, end in zip((b"", *map(ops.prefix_end, skipped)), (*skipped, b""), strict=True):
+        folders = await count_by_folder(client, prefix, start=start, end=end)
+        names.update(dict.fromkeys(name_of(places, folder) for folder in folders))
+    return list(names)
+
+
+async def count_limits(client: JobClient, places: KeyLayout, now_unix_ms: int) -> list[LimitView]:
+    """Return all limits with their counts, but without the entries of waiting jobs."""
+    windows = dict.fromkeys(await limit_names(client, places), 0)
+    return list((await read_limits(client, places, windows, now_unix_ms)).values())
 
 
 def name_of(places: KeyLayout, key: bytes) -> str:

@@ -8,6 +8,7 @@ from coord.workers.jobs.states import State
 from coord.workers.monitoring.job_counts import JobNumbers
 from coord.workers.overview.relays import RelayReport
 from coord.workers.overview.run_health import ScheduleHealth
+from coord.workers.overview.values import QUEUES_MAX
 from coord.workers.worker.worker import Worker
 
 GAUGE, COUNTER, HISTOGRAM = Kind
@@ -15,10 +16,13 @@ _STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State
 
 
 def _by_state(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
+    """With many queues, leave out the zeros, which would be most of the series."""
+    has_zeros = len(numbers.queues) <= QUEUES_MAX
     return {
         (queue.name, state.value): queue.counts[state]
         for queue in numbers.queues
         for state in _STATES
+        if has_zeros or queue.counts[state]
     }
 
 

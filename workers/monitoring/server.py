@@ -9,8 +9,10 @@ import asyncio
 import threading
 import time
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
+import structlog
 from prometheus_client.core import Metric as Family
 
 from coord.client.loop_caller import LoopCaller
@@ -29,7 +31,9 @@ from coord.workers.worker.worker import Worker
 
 KEPT_S = 5.0
 ANSWER_S = 5.0
+STALE_S = 150.0  # a count that began so long ago serves no scrape
 T = TypeVar("T")
+log = structlog.get_logger("workers")
 
 
 def listen_for_http(address: str, worker: Worker, store: JobStore) -> HttpServer:
@@ -96,6 +100,17 @@ class _Loop:
     def __init__(self, caller: LoopCaller) -> None:
         self._caller = caller
 
+    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        """Start a coroutine on the loop.
+
+        Raises:
+            Unavailable: the server is closed.
+        """
+        started = self._caller.submit(work)
+        if started is None:
+            raise Unavailable("the worker is ending", ErrorCode.STOPPING)
+        return started
+
     def ask(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop and return its result.
 
@@ -103,9 +118,7 @@ class _Loop:
             TimeoutError: there was no result in time; the coroutine is cancelled.
             CoordError: raised by the coroutine, or the server is closed.
         """
-        asked = self._caller.submit(work)
-        if asked is None:
-            raise Unavailable("the worker is ending", ErrorCode.STOPPING)
+        asked = self.start(work)
         try:
             return asked.result(ANSWER_S)
         except TimeoutError:
@@ -122,22 +135,36 @@ class _Loop:
 
 
 class _Numbers:
-    """The numbers of all jobs, cached for KEPT_S."""
+    """The numbers of all jobs. A count that outlasts one scrape goes on, and serves the next."""
 
     def __init__(self, loop: _Loop, client: JobClient) -> None:
         self._loop = loop
         self._client = client
         self._one_at_a_time = threading.Lock()
+        self._counting: Future[JobNumbers] | None = None
         self._kept: JobNumbers | None = None
-        self._until_s = 0.0
+        self._until_s = self._stale_s = 0.0
 
     def read(self, places: KeyLayout) -> JobNumbers | None:
-        """Return the numbers of a space; None if the cluster does not answer."""
+        """Return the numbers of a space; None, with a warning in the log, if they are unknown."""
         with self._one_at_a_time:
             if time.monotonic() >= self._until_s:
-                try:
-                    self._kept = self._loop.ask(count_jobs(JobStore(self._client, places)))
-                except (TimeoutError, CoordError):
-                    self._kept = None  # the reason is reported by the check "connected"
+                self._kept = self._count(JobStore(self._client, places))
                 self._until_s = time.monotonic() + KEPT_S
             return self._kept
+
+    def _count(self, store: JobStore) -> JobNumbers | None:
+        try:
+            if self._counting is None or (
+                self._counting.done() and time.monotonic() > self._stale_s
+            ):
+                self._counting = self._loop.start(count_jobs(store))
+                self._stale_s = time.monotonic() + STALE_S
+            if wait([self._counting], ANSWER_S).done:
+                counted, self._counting = self._counting, None
+                return counted.result()
+            why = f"counting takes more than {ANSWER_S:g} s"
+        except CoordError as error:
+            why = str(error)
+        log.warning("the metrics of all jobs are left out of this scrape", why=why)
+        return None

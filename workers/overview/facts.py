@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from attrs import field, frozen
 
@@ -12,6 +13,8 @@ from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.listing import first_jobs
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.order import line_key, order_limit
 from coord.workers.jobs.queues import QueueView
@@ -20,7 +23,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.jobs.transitions import due_unix_ms
-from coord.workers.limits.store import LimitStore, LimitView
+from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.reader import read_members, read_overview
 from coord.workers.overview.relays import RelayReport, read_reports
@@ -112,8 +115,8 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
         if not statuses_of(members):  # a first log-in can take longer than they get to answer
             members, cluster = await _examine_members(store, compare_all)
         overview = await read_overview(store)
-        queues = tuple([await _queue(store, overview, view) for view in overview.queues])
-        limits = tuple(await LimitStore(store.client, store.places, store.site.timer).list())
+        queues = tuple(await with_each(overview.queues, partial(_queue, store, overview)))
+        limits = await _limits(store)
         return Facts(
             unix_ms=now_unix_ms,
             members=members,
@@ -144,13 +147,13 @@ async def _examine_members(
 
 async def quick_facts(store: JobStore, overview: Overview) -> Facts:
     """Return the facts that a few small reads give, without timing or repeated reads."""
-    queues = tuple([await _queue(store, overview, view) for view in overview.queues])
+    queues = tuple(await with_each(overview.queues, partial(_queue, store, overview)))
     return Facts(
         unix_ms=overview.unix_ms,
         members=overview.members,
         overview=overview,
         queues=queues,
-        limits=tuple(await LimitStore(store.client, store.places, store.site.timer).list()),
+        limits=await _limits(store),
         due_unix_ms=await _soonest_due(store),
         cluster=ClusterFacts(listed=overview.listed),
         quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
@@ -205,11 +208,12 @@ async def _unmoved(
         return frozenset()
     timer = store.site.timer
     await timer.until(timer.now_unix_ms() + UNMOVED_MS)
-    unmoved = []
-    for prefix, (name, key) in suspects.items():
-        reply = await store.client.get(prefix, prefix=True, limit=1)
-        unmoved += [name for kv in reply.kvs if kv.key == key]
-    return frozenset(unmoved)
+    firsts = await with_each(list(suspects), partial(store.client.get, prefix=True, limit=1))
+    return frozenset(
+        name
+        for (name, key), reply in zip(suspects.values(), firsts, strict=True)
+        if any(kv.key == key for kv in reply.kvs)
+    )
 
 
 async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueFacts:
@@ -219,11 +223,20 @@ async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueF
     oldest: Iterable[JobStatus] = ()
     dead: tuple[JobStatus, ...] = ()
     if view.counts[State.READY]:
-        oldest = (await store.list(view.name, State.READY, 1)).jobs
+        oldest = await first_jobs(store.site, view.name, [State.READY], 1, lambda _: True)
     if view.counts[State.DEAD]:
         dead = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs
     blocked = [(found, count) for found in dead if (count := await _blocked_by(store, found))]
     return QueueFacts(view, served_by, next(iter(oldest), None), dead, tuple(blocked))
+
+
+async def _limits(store: JobStore) -> tuple[LimitView, ...]:
+    """Return all limits; with their first waiting jobs only where those could be admitted."""
+    now_unix_ms = store.site.timer.now_unix_ms()
+    counted = await count_limits(store.client, store.places, now_unix_ms)
+    windows = {each.name: 1 for each in counted if each.waiting_count and each.room != 0}
+    read = await read_limits(store.client, store.places, windows, now_unix_ms)
+    return tuple(read.get(each.name, each) for each in counted)
 
 
 async def _blocked_by(store: JobStore, dead: JobStatus) -> int:

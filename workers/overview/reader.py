@@ -1,10 +1,9 @@
-"""Reads the overview of a cluster with a bounded number of small reads.
+"""Reads the overview of a cluster: every queue and every schedule.
 
 Jobs are counted, never listed.
 """
 
 import asyncio
-from collections.abc import Iterable
 
 import msgspec
 from attrs import evolve
@@ -15,15 +14,13 @@ from coord.recipes.progress import Progress
 from coord.workers.gates.released import read_access
 from coord.workers.jobs.error_groups import error_groups
 from coord.workers.jobs.functions import RELEASED
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queues import QueueView, views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.unrun import find_unrunnable
 from coord.workers.overview.values import (
     PIPELINES_MAX,
     PROGRESS_MAX,
-    QUEUES_MAX,
-    SCHEDULES_MAX,
     Overview,
 )
 from coord.workers.pipelines.run import Run
@@ -31,7 +28,7 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import Listed, ScheduleStore
 from coord.workers.worker_registry import living_workers
 
-ASIDE_MAX = 16  # queues read at the same time
+ASIDE_MAX = 16  # only for programs that import it
 _progress = msgspec.json.Decoder(Progress)
 
 
@@ -84,13 +81,9 @@ async def with_members(overview: Overview, store: JobStore) -> Overview:
 
 
 async def read_queues(store: JobStore) -> tuple[tuple[QueueView, ...], int]:
-    """Return the first QUEUES_MAX queues, and the number of all."""
-    names = await store.queues()
-    shown: list[QueueView] = []
-    for at in range(0, min(len(names), QUEUES_MAX), ASIDE_MAX):
-        some: Iterable[str] = names[at : at + ASIDE_MAX]
-        shown += await asyncio.gather(*(store.view(name) for name in some))
-    return tuple(shown), len(names)
+    """Return all queues, and their number."""
+    found = await views(store.site)
+    return tuple(found), len(found)
 
 
 async def _all_progress(store: JobStore) -> dict[str, Progress]:
@@ -116,10 +109,8 @@ async def _pipelines(store: JobStore) -> tuple[tuple[tuple[str, Run], ...], int]
 
 async def _schedules(store: JobStore) -> tuple[tuple[Listed, ...], int]:
     schedules = ScheduleStore(store.client, store.places, store.site.timer)
-    counted = await store.client.get(schedules.places.specs, prefix=True, count_only=True)
-    if not 0 < counted.count <= SCHEDULES_MAX:
-        return (), counted.count
-    return await schedules.list(), counted.count
+    found = await schedules.list()
+    return found, len(found)
 
 
 async def count_startable(jobs: JobStore, view: QueueView) -> int:

@@ -1,5 +1,7 @@
 """Reads what has gone wrong with schedules and pipelines, for doctor, console and metrics."""
 
+from collections.abc import AsyncIterator
+
 from attrs import frozen
 
 from coord.errors import Misuse
@@ -29,7 +31,7 @@ from coord.workers.schedules.schedule import (
 from coord.workers.steward.bulk_reads import read_keys
 
 STALLED_MS = DAY_MS  # without a stage that begins or ends
-PIPELINES_MAX = 200  # read of the failed ones, and of the oldest living ones
+PIPELINES_MAX = 200  # per read
 
 
 @frozen
@@ -61,7 +63,7 @@ class RunHealth:
     """The schedules and pipelines of a space.
 
     Attributes:
-        schedules: at most SCHEDULES_MAX, those in trouble first.
+        schedules: all that are in trouble, and others up to SCHEDULES_MAX.
         failed: failed pipelines by id, newest first, unless their due time has since succeeded.
         stalled: living pipelines that have not advanced for STALLED_MS, and wait for no time.
         conflicts: schedules, gates and limits in which a change of the source has met an edit.
@@ -99,10 +101,12 @@ async def _schedules(site: Site) -> tuple[ScheduleHealth, ...]:
     late = await _by_name(site, places.missed_deadlines)
     backfills = await _by_name(site, places.backfills)
 
-    def urgency(name: str) -> tuple[bool, bool, bool, str]:
-        return not states[name].skipped_in_a_row, name not in late, name not in backfills, name
+    def is_in_trouble(name: str) -> bool:
+        state = states[name]
+        return bool(state.skipped_in_a_row or state.missed) or name in late or name in backfills
 
-    names = sorted(states, key=urgency)[:SCHEDULES_MAX]
+    names = sorted(states, key=lambda name: (not is_in_trouble(name), name))
+    names = names[: max(SCHEDULES_MAX, sum(map(is_in_trouble, names)))]
     specs = await read_keys(site.client, [places.spec(name) for name in names])
     found = []
     for name, spec in zip(names, specs, strict=True):
@@ -132,7 +136,7 @@ async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) ->
 async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
     places = PipelineKeys(site.places)
     entries = await _by_name(site, places.failed)
-    ids = sorted((entry.rpartition("/")[2] for entry in entries), reverse=True)[:PIPELINES_MAX]
+    ids = sorted((entry.rpartition("/")[2] for entry in entries), reverse=True)
     kvs = await read_keys(site.client, [places.end(each) for each in ids])
     # An older version leaves the entry behind when it retries or deletes a pipeline.
     return tuple(
@@ -148,7 +152,7 @@ async def _stalled(site: Site) -> tuple[tuple[str, Run], ...]:
         site.timer.now_unix_ms(),
     )
     found = []
-    for pipeline, run in await pipelines.list(limit=PIPELINES_MAX):
+    async for pipeline, run in _living(pipelines):
         if now_unix_ms - advanced_unix_ms(run) > STALLED_MS:
             try:
                 spec = await pipelines.spec(pipeline)
@@ -157,3 +161,11 @@ async def _stalled(site: Site) -> tuple[tuple[str, Run], ...]:
             if next_check_unix_ms(spec, run, now_unix_ms) is None:
                 found.append((pipeline, run))
     return tuple(found)
+
+
+async def _living(pipelines: PipelineStore) -> AsyncIterator[tuple[str, Run]]:
+    after = ""
+    while page := await pipelines.list(limit=PIPELINES_MAX, after=after):
+        for each in page:
+            yield each
+        after = page[-1][0]

@@ -12,7 +12,7 @@ from coord.durations import span_text as span_text
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.overview.values import Overview, Rates
+from coord.workers.overview.values import Overview, Rates, soonest_schedules, worst_queues
 from coord.workers.pipelines.run import STAGE_ENDED, Run, StageState
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
@@ -132,8 +132,12 @@ def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
                 "limit": queue.limit,
                 "ended_per_s": rates.queues.get(queue.name, 0.0),
             }
-            for queue in overview.queues
+            for queue in worst_queues(overview.queues)
         ],
+        "jobs": {
+            state.value: sum(queue.counts[state] for queue in overview.queues)
+            for state in QUEUE_STATES
+        },
         "workers": [msgspec.to_builtins(worker) for worker in overview.workers],
         "unrun": [attrs.asdict(unrun) for unrun in overview.unrun],
         "errors": msgspec.to_builtins(overview.errors),
@@ -142,7 +146,7 @@ def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
         "pipelines_count": overview.pipelines_count,
         "schedules": [
             {"name": each.schedule.name, "next_unix_ms": each.next_unix_ms}
-            for each in overview.schedules
+            for each in soonest_schedules(overview.schedules)
         ],
         "schedules_count": overview.schedules_count,
     }

@@ -1,6 +1,9 @@
-"""The overview of a cluster in one value of limited size."""
+"""The overview of a cluster. It has all queues and schedules; what shows it keeps the worst."""
 
-from collections.abc import Mapping
+import math
+from collections.abc import Iterable, Mapping
+from heapq import nlargest, nsmallest
+from operator import attrgetter
 
 from attrs import evolve, frozen
 
@@ -9,12 +12,13 @@ from coord.protocol.requests import MemberState
 from coord.recipes.progress import Progress
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
 from coord.workers.overview.unrun import Unrun
 from coord.workers.pipelines.run import Run
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import WorkerEntry
 
-QUEUES_MAX = 200
+QUEUES_MAX = 200  # shown, as are SCHEDULES_MAX
 PROGRESS_MAX = 500
 PIPELINES_MAX = 50
 SCHEDULES_MAX = 500
@@ -29,13 +33,13 @@ class Overview:
         revision: the approximate revision of the store, as the parts are read one after another.
         members: the members, by endpoint; empty if the client cannot ask them.
         steward: the name of the steward; "" for none.
-        queues: the first QUEUES_MAX queues.
+        queues: all queues.
         queues_count: the number of all queues.
         workers: the living workers.
         progress: progress reports of running jobs, by id; at most PROGRESS_MAX.
         pipelines: the oldest PIPELINES_MAX living pipelines.
         pipelines_count: number of keys of living pipelines, which is about their number.
-        schedules: the schedules; at most SCHEDULES_MAX.
+        schedules: all schedules.
         schedules_count: the number of all schedules.
         listed: the members as known to the leader; empty if it does not answer.
         unrun: jobs that no living worker can run.
@@ -99,6 +103,22 @@ def rates(before: Overview | None, now: Overview) -> Rates:
             if worker.name in did
         },
     )
+
+
+def worst_queues(queues: Iterable[QueueView]) -> list[QueueView]:
+    """Return the QUEUES_MAX queues that most need attention, by name."""
+
+    def weight(queue: QueueView) -> tuple[bool, bool, int]:
+        open_jobs = sum(count for state, count in queue.counts.items() if state is not State.DONE)
+        return queue.counts[State.DEAD] > 0, bool(queue.shut), open_jobs
+
+    return sorted(nlargest(QUEUES_MAX, queues, key=weight), key=attrgetter("name"))
+
+
+def soonest_schedules(schedules: Iterable[Listed]) -> list[Listed]:
+    """Return the SCHEDULES_MAX schedules that are most overdue or due next, by name."""
+    soonest = nsmallest(SCHEDULES_MAX, schedules, key=lambda each: each.next_unix_ms or math.inf)
+    return sorted(soonest, key=lambda each: each.schedule.name)
 
 
 def sum_ended(queue: QueueView) -> int:

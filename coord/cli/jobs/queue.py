@@ -15,7 +15,7 @@ from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queues import QueueView, views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 from coord.workers.jobs.tracebacks import headline
@@ -60,7 +60,7 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
     """
 
     async def show_all() -> None:
-        _print_views([await store.view(name) for name in await store.queues()], form)
+        _print_views(await views(store.site), form)
 
     await shown(store.client, store.places.queues, show_all, watch=watch)
 

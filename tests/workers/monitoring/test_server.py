@@ -3,14 +3,17 @@
 import asyncio
 import http.client
 import json
+from contextlib import closing
 
 import pytest
+from structlog.testing import capture_logs
 
 from coord.monitoring.address import host_and_port
 from coord.monitoring.server import HttpServer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
+from coord.workers.monitoring import server as monitoring
 from coord.workers.monitoring.job_counts import JobNumbers
 from coord.workers.monitoring.server import listen_for_http
 from coord.workers.testing.running_worker import ended, working
@@ -103,3 +106,28 @@ async def test_a_worker_told_to_end_lives_and_is_not_ready(app: str) -> None:
         status, said = await get(server, "/health?exclude=session")
         assert (status, json.loads(said)["reason"]) == (503, "told to end")
         server.close()
+
+
+@in_loop
+async def test_a_slow_count_is_left_out_with_a_warning_and_serves_the_next_scrape(app, monkeypatch):
+    may_end, count_jobs, counts = asyncio.Event(), monitoring.count_jobs, []
+
+    async def slowly(store):
+        counts.append(await may_end.wait())
+        return await count_jobs(store)
+
+    monkeypatch.setattr(monitoring, "count_jobs", slowly)
+    monkeypatch.setattr(monitoring, "KEPT_S", 0)
+    monkeypatch.setattr(monitoring, "ANSWER_S", 0.05)
+    store = JobStore(LocalCluster().client())
+    async with working(store.client, app) as worker, asyncio.timeout(60):
+        while not worker.is_steward:
+            await settle()
+        with closing(listen_for_http("http://127.0.0.1:0", worker, store)) as server:
+            with capture_logs() as logged:
+                assert "coord_workers" not in (await get(server, "/metrics"))[1]
+            assert any("left out" in each["event"] for each in logged)
+            monkeypatch.setattr(monitoring, "ANSWER_S", 20)
+            may_end.set()
+            assert "coord_workers 1" in (await get(server, "/metrics"))[1]
+    assert len(counts) == 1

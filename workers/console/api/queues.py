@@ -15,6 +15,7 @@ from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit, check_rule_name
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.reader import count_startable, read_queues
+from coord.workers.overview.values import worst_queues
 from coord.workers.worker_registry import WorkerEntry, living_workers
 
 
@@ -34,11 +35,15 @@ class LimitBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def list_queues(request: Request) -> dict[str, Any]:
-    """Return the first 200 queues with their workers, and the number of all queues."""
+    """Return the 200 queues that most need attention, with their workers, and the number of all.
+
+    With `search`, only queues whose names contain that text count.
+    """
     jobs = console_of(request).jobs
-    views, count = await read_queues(jobs)
+    wanted = request.query_params.get("search", "").strip().casefold()
+    views = [view for view in (await read_queues(jobs))[0] if wanted in view.name.casefold()]
     workers = await living_workers(jobs.client, jobs.places)
-    return {"queues": [_queue(view, workers) for view in views], "count": count}
+    return {"queues": [_queue(view, workers) for view in worst_queues(views)], "count": len(views)}
 
 
 async def show_queue(request: Request) -> dict[str, Any]:

@@ -51,7 +51,7 @@ function health({ members, workers, steward }) {
   ];
 }
 
-function totals({ queues, queues_count: queuesCount, workers, errors, samples }) {
+function totals({ jobs, workers, errors, samples }) {
   const tile = (label, state, path, count, remark) =>
     h(
       "a",
@@ -73,15 +73,13 @@ function totals({ queues, queues_count: queuesCount, workers, errors, samples })
         "Ready",
         "ready",
         "/jobs?state=ready",
-        sum(queues, "ready"),
+        jobs.ready,
         waitMs > 0 && `oldest ${formatDuration(waitMs)}`,
       ),
-      tile("Running", "held", "/jobs?state=held", sum(queues, "held"), `in ${plural(sum(workers, "slots"), "slot")}`),
+      tile("Running", "held", "/jobs?state=held", jobs.held, `in ${plural(sum(workers, "slots"), "slot")}`),
       tile("Retrying", "retried", "/errors", sum(errors, "retrying"), kinds("retrying")),
-      tile("Dead", "dead", "/jobs?state=dead", sum(queues, "dead"), kinds("dead")),
+      tile("Dead", "dead", "/jobs?state=dead", jobs.dead, kinds("dead")),
     ),
-    queuesCount > queues.length &&
-      h("small", null, `These numbers cover the first ${queues.length} of ${plural(queuesCount, "queue")}.`),
   ];
 }
 

@@ -28,18 +28,34 @@ export const STATES = [
 export const topic = "all";
 export const title = () => "Queues and limits";
 
-export async function load() {
-  const [queues, limits, celery] = await Promise.all([get("/api/queues"), get("/api/limits"), get("/api/celery")]);
+export async function load({ query }) {
+  const paths = [`/api/queues${query.size ? `?${query}` : ""}`, "/api/limits", "/api/celery"];
+  const [queues, limits, celery] = await Promise.all(paths.map((path) => get(path)));
   return { ...queues, limits, celery };
 }
 
-export function view({ queues, count, limits, celery }, _route, { refresh }) {
+function searchForm(search, go) {
+  const submit = (event) => {
+    event.preventDefault();
+    go(`/queues?${new URLSearchParams(formValues(event.currentTarget))}`);
+  };
+  return h(
+    "form",
+    { class: "filters", role: "search", onsubmit: submit },
+    h("label", { class: "wide" }, "Name contains", h("input", { type: "search", name: "search", value: search })),
+    h("button", null, "Search"),
+  );
+}
+
+export function view({ queues, count, limits, celery }, { query }, { go, refresh }) {
+  const search = query.get("search") ?? "";
   return [
     pageHeader("Queues and limits"),
+    search || count > queues.length ? searchForm(search, go) : null,
     queues.length
       ? table(
           count > queues.length
-            ? `The first ${queues.length} of ${formatNumber(count)} queues`
+            ? `The ${queues.length} of ${formatNumber(count)} queues that most need attention`
             : plural(count, "queue"),
           [
             ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
@@ -69,7 +85,7 @@ export function view({ queues, count, limits, celery }, _route, { refresh }) {
           ],
           queues,
         )
-      : emptyText("No queue has jobs."),
+      : emptyText(search ? "No queue has such a name." : "No queue has jobs."),
     celery.length
       ? section(
           "Celery",
