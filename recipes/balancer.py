@@ -110,7 +110,7 @@ class Balancer:
         Raises:
             Unavailable: no instance is listed.
         """
-        with self._calling(self._instances.living, set()) as chosen:
+        with self._calling(self._instances.living, []) as chosen:
             yield chosen
 
     def call(
@@ -128,7 +128,7 @@ class Balancer:
             Unavailable: no instance is listed.
             Exception: the error of the last attempt.
         """
-        tried: set[str] = set()
+        tried: list[str] = []
         living = self._instances.living
         while True:
             try:
@@ -153,7 +153,7 @@ class Balancer:
         max_attempts: int = 3,
     ) -> T:
         """Like `call`, for a request that is awaited."""
-        tried: set[str] = set()
+        tried: list[str] = []
         living = self._instances.living
         while True:
             try:
@@ -165,11 +165,11 @@ class Balancer:
                     raise
 
     @contextmanager
-    def _calling(self, living: tuple[Instance, ...], tried: set[str]) -> Iterator[Instance]:
+    def _calling(self, living: tuple[Instance, ...], tried: list[str]) -> Iterator[Instance]:
         with self._choosing:
             chosen = self._choose(self._able(living, tried))
             self._busy[chosen.address] = self._busy.get(chosen.address, 0) + 1
-        tried.add(chosen.address)
+        tried.append(chosen.address)
         try:
             yield chosen
         except Exception as error:
@@ -240,8 +240,10 @@ class Balancer:
 
 
 def _may_repeat(
-    error: Exception, idempotent: bool, most: int, tried: set[str], living: tuple[Instance, ...]
+    error: Exception, idempotent: bool, most: int, tried: list[str], living: tuple[Instance, ...]
 ) -> bool:
-    failure = failure_of(error)
+    if not tried:
+        return False
+    failure = failure_of(error, tried[-1])
     is_safe = failure is Failure.NOT_SENT or (idempotent and failure is Failure.BROKEN)
     return is_safe and len(tried) < most and any(each.address not in tried for each in living)

@@ -18,11 +18,13 @@ import asyncio
 import functools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
+from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
-from typing import Any, ParamSpec, Self, TypeVar
+from typing import Any, ParamSpec, Self, TypeVar, cast
 
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
+from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
 from coord.errors import CoordError, ErrorCode, MaybeDone, error_from
@@ -196,6 +198,10 @@ class LocalSession:
         self.stalled = False
         self._cluster.notice_lost_sessions()
 
+    def suspend(self) -> None:
+        """Stop renewing without revoking the lease."""
+        self._cluster.leave(self)
+
     async def close(self) -> None:
         """Revoke the lease."""
         self._cluster.leave(self)
@@ -360,6 +366,13 @@ class LocalClient:
         ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
         return LocalSession(self.cluster, ttl_ms)
+
+    def lock(
+        self, name: Text, *, timeout: Duration | None = None, ttl: Duration = 10, value: Text = b""
+    ) -> AbstractAsyncContextManager[Held]:
+        """See Client.lock."""
+        made = block_locks().TaskLock(self, name, timeout, ttl, value)
+        return cast("AbstractAsyncContextManager[Held]", made)
 
     def watch(
         self,

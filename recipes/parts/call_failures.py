@@ -44,7 +44,6 @@ _BY_CLASS = {
             "FileNotFoundError FileExistsError IsADirectoryError NotADirectoryError PermissionError"
         ),
     },
-    # Of the store, for example of a lock in the block; with a balancer of members, of the instance.
     "coord": {Failure.BROKEN: "Unavailable", Failure.NONE: "StillHeld"},
 }
 _KNOWN = {
@@ -55,12 +54,12 @@ _KNOWN = {
 }
 
 
-def failure_of(error: BaseException) -> Failure:
-    """Classify an exception by the nearest of its classes that is known."""
+def failure_of(error: BaseException, address: str = "") -> Failure:
+    """Classify an exception of a call to `address` by the nearest of its classes that is known."""
     for kind in type(error).__mro__:
         name = (kind.__module__.partition(".")[0], kind.__name__)
         if name == ("grpc", "RpcError"):
-            return _of_grpc(error)
+            return _of_grpc(error, address)
         if name == ("urllib", "URLError") or name == ("urllib3", "MaxRetryError"):
             reason = getattr(error, "reason", None)
             return failure_of(reason) if isinstance(reason, BaseException) else Failure.NONE
@@ -73,12 +72,13 @@ def failure_of(error: BaseException) -> Failure:
     return Failure.NONE
 
 
-def _of_grpc(error: Any) -> Failure:
+def _of_grpc(error: Any, address: str) -> Failure:
     code = error.code().name if hasattr(error, "code") else ""
     if code not in ("UNAVAILABLE", "DEADLINE_EXCEEDED"):
         return Failure.NONE
-    # gRPC has one code for a refused connection and for one that broke during the call.
-    is_refused = (error.details() or "").startswith("failed to connect to all addresses")
-    is_relayed = "received from peer" in (error.debug_error_string() or "")
-    is_unsent = code == "UNAVAILABLE" and is_refused and not is_relayed
+    # The code is the same for a connection that broke during the call, and even the text is for a
+    # server that passes on the error of its own call. Only the address in the text tells.
+    details, called = error.details() or "", address.rpartition("://")[2]
+    is_refused = details.startswith("failed to connect to all addresses")
+    is_unsent = code == "UNAVAILABLE" and is_refused and f":{called}: " in details
     return Failure.NOT_SENT if is_unsent else Failure.BROKEN

@@ -55,6 +55,22 @@ async def test_a_latch_whose_session_is_lost_stands_again_and_its_old_guard_is_r
 
 
 @in_loop
+async def test_a_leader_whose_callback_fails_gives_way_and_stands_again(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    tokens: list[int] = []
+
+    def fail_once(leadership: Leadership) -> None:
+        tokens.append(leadership.token)
+        if len(tokens) == 1:
+            raise LookupError
+
+    async with Latch(LocalCluster().client(), "o/", on_leading=fail_once) as latch:
+        assert (await latch.wait()).token == tokens[1] > tokens[0]
+    assert "LookupError" in caplog.text
+
+
+@in_loop
 async def test_what_a_callback_raises_is_told_to_who_waits() -> None:
     def fail(_: Leadership) -> None:
         raise LookupError

@@ -1,0 +1,147 @@
+"""Elected build: folders as results, and what followers fetch and leave behind."""
+
+import asyncio
+import io
+import os
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord import ops
+from coord.errors import Misuse
+from coord.recipes import BlobStore, Build, Undecodable
+from coord.recipes.parts import folders
+from coord.testing.local import LocalCluster, in_loop
+
+GOLDEN = Path(__file__).parents[1] / "golden" / "build-folder-1.tar"
+
+
+def made(folder: Path, files: dict[str, bytes]) -> Path:
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(content)
+    return folder
+
+
+def files_of(folder: Path) -> dict[str, bytes]:
+    paths = (path for path in folder.rglob("*") if path.is_file())
+    return {str(path.relative_to(folder)): path.read_bytes() for path in paths}
+
+
+class Site:
+    """A build whose followers keep their copies in a folder of their own."""
+
+    def __init__(self, root: Path) -> None:
+        self.client, self.into = LocalCluster().client(), root / "follower" / "index"
+        self.blobs = BlobStore(made(root / "blobs", {"coord-values": b""}))
+        self.build = Build(self.client, "b/", blobs=self.blobs)
+        self.into.parent.mkdir()
+
+    async def publish(self, result: Path) -> None:
+        await self.build.take_part(None, lambda _: result, after=await self.build.revision())
+
+
+@pytest.mark.parametrize("can_exchange", [True, False])
+@pytest.mark.parametrize("size", [10, 5_000_000])
+@in_loop
+async def test_a_folder_replaces_the_last_one_as_a_whole(
+    size: int, can_exchange: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not can_exchange:
+        monkeypatch.setattr(folders, "_exchange", lambda *_: False)
+    site = Site(tmp_path)
+    for version in "12":
+        files = {f"deep/{'é' * 90}{version}": os.urandom(size), "empty": b"", version: b"x"}
+        waiting = asyncio.create_task(
+            site.build.wait(after=await site.build.revision(), into=site.into)
+        )
+        await site.publish(made(tmp_path / version, files))
+        assert (await waiting).path == site.into
+        assert files_of(site.into) == files
+        assert os.listdir(site.into.parent) == ["index"]
+
+
+@pytest.mark.parametrize("is_folder", [True, False])
+@in_loop
+async def test_a_version_is_fetched_once_and_old_drafts_are_removed(
+    is_folder: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site, source = Site(tmp_path), made(tmp_path / "new", {"a": os.urandom(2_000_000)})
+    await site.publish(source if is_folder else source / "a")
+    fetched, chunks = list[Any](), site.blobs.chunks
+
+    def counted(blob: Any) -> Any:
+        fetched.append(blob)
+        return chunks(blob)
+
+    monkeypatch.setattr(site.blobs, "chunks", counted)
+    made(site.into.parent, {".index.draft/half": b"", ".index.lock": b""})
+    await asyncio.gather(*(site.build.wait(into=site.into) for _ in range(3)))
+    assert (len(fetched), os.listdir(site.into.parent)) == (1, ["index"])
+    copy = site.into / "a" if is_folder else site.into
+    copy.write_bytes(bytes(2_000_000))
+    await site.build.wait(into=site.into)
+    assert copy.read_bytes() == (source / "a").read_bytes()
+
+
+@in_loop
+async def test_a_damaged_folder_replaces_nothing(tmp_path: Path) -> None:
+    site = Site(tmp_path)
+    await site.publish(made(tmp_path / "new", {"a": bytes(2_000_000)}))
+    made(site.into, {"old": b"kept"})
+    (blob,) = (tmp_path / "blobs").glob("build-*")
+    with blob.open("r+b") as file:
+        file.seek(100_000)
+        file.write(b"x")
+    with pytest.raises(Undecodable):
+        await site.build.wait(into=site.into)
+    assert files_of(site.into.parent) == {"index/old": b"kept"}
+
+
+@pytest.mark.parametrize("name", ["../outside", "ABSOLUTE", "link"])
+@in_loop
+async def test_an_archive_cannot_write_elsewhere(name: str, tmp_path: Path) -> None:
+    site, archive = Site(tmp_path), io.BytesIO()
+    entry = tarfile.TarInfo(name.replace("ABSOLUTE", str(site.into.parent / "outside")))
+    entry.type = tarfile.SYMTYPE if name == "link" else tarfile.REGTYPE
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        tar.addfile(entry)
+    await site.client.txn([], [ops.put("b/result", archive.getvalue()), ops.put("b/folder")])
+    with pytest.raises(Undecodable):
+        await site.build.wait(into=site.into)
+    assert not os.listdir(site.into.parent)
+
+
+@in_loop
+async def test_the_current_folder_is_not_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = Site(tmp_path)
+    await site.publish(made(tmp_path / "new", {"a": b""}))
+    monkeypatch.chdir(site.into.parent)
+    with pytest.raises(Misuse, match="current folder"):
+        await site.build.wait(into=".")
+
+
+def test_the_stored_form_of_a_folder_stays(tmp_path: Path) -> None:
+    folders.unpack(iter([GOLDEN.read_bytes()]), tmp_path / "it", None)
+    assert files_of(tmp_path / "it") == {"meta.json": b"{}", "segments/1": b"one"}
+    assert b"".join(folders.packed(tmp_path / "it")) == GOLDEN.read_bytes()
+
+
+@in_loop
+async def test_a_follower_searches_each_version_of_an_index_of_tantivy(tmp_path: Path) -> None:
+    tantivy, site = pytest.importorskip("tantivy"), Site(tmp_path)
+    schema = tantivy.SchemaBuilder().add_text_field("body").build()
+    for count in (1, 2):
+        (folder := tmp_path / str(count)).mkdir()
+        writer = tantivy.Index(schema, str(folder)).writer(num_threads=1)
+        for _ in range(count):
+            writer.add_document(tantivy.Document(body="word"))
+        writer.commit()
+        writer.wait_merging_threads()
+        await site.publish(folder)
+        index = tantivy.Index.open(str((await site.build.wait(into=site.into)).path))
+        assert index.searcher().search(index.parse_query("word", ["body"])).count == count
