@@ -4,6 +4,7 @@ Each job is added together with a row of `orders`, so the database tells which j
 As a program, this runs them in the Django project beside it.
 """
 
+import importlib
 import itertools
 import json
 import random
@@ -54,7 +55,7 @@ def in_django(seed):
     from django.db import DatabaseError, connection, transaction
 
     django.setup()
-    from shop import tasks
+    tasks = importlib.import_module("shop.tasks")
 
     from coord.django import commits, enqueue_in_transaction, get_app
     from coord.django.framework import MAIN

@@ -129,7 +129,7 @@ class Relay:
             except Exception as error:  # noqa: BLE001 - each driver has errors of its own
                 previous, failure = failure, f"{type(error).__name__}: {error}"
                 if failure != previous:  # a lasting error is logged once
-                    then = "stops" if self._is_stopping else "connects again"
+                    then = "stops" if self._stopping.done() else "connects again"
                     name = self._table.name
                     log.warning("the rows of %s wait: %s; the relay %s", name, failure, then)
             else:
