@@ -1,7 +1,8 @@
 """Predefined roles for jobs: the permissions of each kind of user in one space.
 
 Each function takes the prefix of the space, and the queues if the role can be restricted to some.
-`coord role add NAME --like ROLE` uses them.
+`coord role add NAME --like ROLE` uses them, and `coord role renew` applies them again. So a new
+prefix is added here, and to `is_newer_than_0_4`; the code that uses it needs no fallback.
 
 A job's id begins with its queue. So a role for some queues gets a prefix where keys begin with the
 id, and a pattern in the indexes, where they end with it.
@@ -62,6 +63,7 @@ def enqueuer(
     at, reading = KeyLayout(space), viewer(space, queues)
     if not queues:
         for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
+        for_jobs += [record_key(at, "limit")]
         return reading + _granting("write", [*for_jobs, at.queues, at.limits, at.pipelines])
     writing = [_matching(at.activity, b"")]  # only sequenced puts: it appends, and changes nothing
     for name in queues:
@@ -72,8 +74,8 @@ def enqueuer(
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May send signals to durable functions, with queues only to those; may read no job.
 
-    It reads the receipts of idempotency keys, which version the workers have, and their functions,
-    which tell whether a signal must be encrypted.
+    It reads the receipts of idempotency keys, and the workers with their functions, which tell
+    whether a signal must be encrypted. Programs of 0.4.0 encrypt only if they can read the feature.
     """
     at = KeyLayout(space)
     starts = [*map(_id_start, queues)] or [b""]
@@ -111,6 +113,12 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     closed = (schedules.specs, schedules.histories, record_key(KeyLayout(space), "schedule"))
     ranges = _ranges_without(space, closed)
     return (*viewer(space), *(permission("write", low, range_end=high) for low, high in ranges))
+
+
+def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
+    """Tell whether 0.4.0 left out a permission, so that its roles are recognized without it."""
+    records = (record_key(KeyLayout(space), kind) for kind in ("limit", "schedule"))
+    return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(tuple(records))
 
 
 def _check_no(queues: Sequence[str]) -> None:
@@ -156,7 +164,8 @@ def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
     keys, name, is_prefix = ScheduleKeys(at), pattern.removesuffix("*"), pattern.endswith("*")
     if pattern != "*":
         check_name("schedule", name)
-    for key in (keys.spec(name), keys.state(name), keys.backfill(name)):
+    declared = record_key(at, "schedule", name)
+    for key in (keys.spec(name), keys.state(name), keys.backfill(name), declared):
         yield permission("write", key, prefix=is_prefix)
     receipts = keys.receipts + name.encode() + (b"" if is_prefix else b"/")
     yield permission("write", receipts, prefix=True)

@@ -3,6 +3,7 @@
 New fields are only added at the end, with a default, because members of several versions read them.
 """
 
+import shlex
 from collections.abc import Iterable
 from enum import IntEnum
 
@@ -34,6 +35,41 @@ class Permission(msgspec.Struct, frozen=True, array_like=True):
     range_end: bytes = b""
     pattern: bytes = b""
 
+    @property
+    def place(self) -> tuple[bytes, bytes, bytes]:
+        """What identifies it in a role; a grant for the same place replaces it."""
+        return self.key, self.range_end, self.pattern
+
+
+class RoleRecipe(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How a ready-made role was made, so that a later version can make it again.
+
+    Members do not act on it; see `coord.workers.role_renewal`.
+
+    Attributes:
+        kind, space, queues, schedules, isolated: the options of `coord role add --like`.
+        version: the version of coord that has last applied it.
+        granted: the permissions that were added by hand.
+        revoked: the permissions of the recipe that were removed or replaced by hand.
+    """
+
+    kind: str
+    space: bytes
+    queues: tuple[str, ...] = ()
+    schedules: tuple[str, ...] = ()
+    isolated: bool = False
+    version: str = ""
+    granted: tuple[Permission, ...] = ()
+    revoked: tuple[Permission, ...] = ()
+
+    @property
+    def options(self) -> str:
+        """It as the options of `coord role add`."""
+        words = ["--like", self.kind, "--space", self.space.decode(errors="backslashreplace")]
+        words += [word for queue in self.queues for word in ("--queue", queue)]
+        words += [word for name in self.schedules for word in ("--schedule", name)]
+        return shlex.join([*words, *["--isolated"] * self.isolated])
+
 
 class Role(msgspec.Struct, frozen=True, array_like=True):
     """The permissions of a role.
@@ -44,13 +80,28 @@ class Role(msgspec.Struct, frozen=True, array_like=True):
 
     permissions: tuple[Permission, ...] = ()
     patterned: tuple[Permission, ...] = ()
+    recipe: RoleRecipe | None = None
 
     @classmethod
-    def of(cls, permissions: Iterable[Permission]) -> "Role":
+    def of(cls, permissions: Iterable[Permission], recipe: RoleRecipe | None = None) -> "Role":
         """Return the role with these permissions."""
-        given = sorted(permissions, key=lambda each: (each.key, each.range_end, each.pattern))
+        given = sorted(permissions, key=lambda each: each.place)
         plain = tuple(each for each in given if not each.pattern)
-        return cls(plain, tuple(each for each in given if each.pattern))
+        return cls(plain, tuple(each for each in given if each.pattern), recipe)
+
+    def edited(self, place: tuple[bytes, bytes, bytes], *given: Permission) -> "Role":
+        """Return it with other permissions for one place, and with that noted in its recipe."""
+        permissions = (*(each for each in self.granted if each.place != place), *given)
+        if (recipe := self.recipe) is None:
+            return Role.of(permissions)
+        ready_made = [each for each in self.granted if each not in recipe.granted]
+        original = [each for each in (*ready_made, *recipe.revoked) if each.place == place]
+        granted = [each for each in recipe.granted if each.place != place]
+        revoked = [each for each in recipe.revoked if each.place != place]
+        if list(given) != original:
+            granted, revoked = [*granted, *given], [*revoked, *original]
+        recipe = msgspec.structs.replace(recipe, granted=tuple(granted), revoked=tuple(revoked))
+        return Role.of(permissions, recipe)
 
     @property
     def granted(self) -> tuple[Permission, ...]:

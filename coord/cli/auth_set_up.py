@@ -8,9 +8,10 @@ from typing import Any
 import click
 
 import coord
+from coord.auth.records import RoleRecipe
 from coord.cli.access import access
 from coord.cli.connection import cluster_options
-from coord.cli.ready_made_roles import kinds, permissions_of
+from coord.cli.ready_made_roles import add_ready_made, kinds
 from coord.client.credentials import read_password
 from coord.client.ops import key_bytes
 from coord.errors import CoordError, ErrorCode
@@ -46,7 +47,7 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
     with connect(user=ROOT, password=passwords.pop(ROOT)) as root:
         for name, password in passwords.items():
             if name not in {role.name for role in root.auth.roles()}:
-                root.auth.add_role(name, permissions_of(name, key_bytes(space), ()))
+                add_ready_made(root, name, RoleRecipe(name, key_bytes(space)))
             if not _logs_in(connect, name, password):  # setting it would end its sessions
                 _set_user(root, name, password)
         root.auth.enable()

@@ -6,7 +6,11 @@ Found through the entry point group `coord.roles`.
 from collections.abc import Sequence
 from importlib.metadata import entry_points
 
-from coord.auth.records import Permission
+from msgspec.structs import replace as with_fields
+
+import coord
+from coord.auth.records import Permission, RoleRecipe
+from coord.version import VERSION
 
 GROUP = "coord.roles"
 
@@ -34,3 +38,12 @@ def permissions_of(
     given = {name: value for name, value in limits.items() if value}
     allowed: tuple[Permission, ...] = found.load()(space, queues, **given)
     return allowed
+
+
+def add_ready_made(
+    client: coord.Client, name: str, recipe: RoleRecipe, *, replace: bool = False
+) -> None:
+    """Create a role that remembers its recipe; errors as for `Auth.add_role`."""
+    limits = {"schedules": recipe.schedules, "isolated": recipe.isolated}
+    given = permissions_of(recipe.kind, recipe.space, recipe.queues, **limits)
+    client.auth.add_role(name, given, replace=replace, recipe=with_fields(recipe, version=VERSION))

@@ -2,20 +2,24 @@
 
 import difflib
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 import coord
-from coord.auth.records import Access, Permission
+from coord.auth.records import ROOT, Access, Permission, RoleRecipe
 from coord.cli.arguments import BYTES
 from coord.cli.connection import with_client
+from coord.cli.exits import ExitCode
 from coord.cli.near_names import near_names
 from coord.cli.other_names import GroupWithOtherNames
 from coord.cli.output import Format, bytes_json, print_json, print_table, readable, write_out
-from coord.cli.ready_made_roles import kinds, permissions_of
+from coord.cli.ready_made_roles import add_ready_made, kinds
 from coord.client import ops
 from coord.client.auth import RoleInfo
+
+if TYPE_CHECKING:
+    from coord.workers.role_renewal import Renewal
 
 SPACE_DEFAULT = b"coord/"
 
@@ -42,24 +46,34 @@ def role() -> None:
     """
 
 
+def _recipe_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    options = (
+        click.option("--like", metavar="KIND", help="A ready-made role; see coord role add."),
+        click.option(
+            "--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/."
+        ),
+        click.option(
+            "--queue", "queues", multiple=True,
+            help="With viewer, enqueuer or signaller: only this queue. May be repeated.",
+        ),
+        click.option(
+            "--isolated", is_flag=True,
+            help="With enqueuer and --queue: only the unique keys, order keys and groups of those "
+            "queues.",
+        ),
+        click.option(
+            "--schedule", "schedules", multiple=True, metavar="NAME",
+            help="With operator: change only this schedule, or all like 'push-*'. May be repeated.",
+        ),
+    )  # fmt: skip
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
 @role.command(name="add")
 @click.argument("name")
-@click.option(
-    "--like", metavar="KIND", help="A ready-made role; see above."
-)  # fmt: skip
-@click.option("--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/.")
-@click.option(
-    "--queue", "queues", multiple=True,
-    help="With viewer, enqueuer or signaller: only this queue. May be repeated."
-)  # fmt: skip
-@click.option(
-    "--isolated", is_flag=True,
-    help="With enqueuer and --queue: only the unique keys, order keys and groups of those queues."
-)  # fmt: skip
-@click.option(
-    "--schedule", "schedules", multiple=True, metavar="NAME",
-    help="With operator: change only this schedule, or all like 'push-*'. May be repeated."
-)  # fmt: skip
+@_recipe_options
 @click.option(
     "--replace",
     is_flag=True,
@@ -92,24 +106,66 @@ def add(
         coord role add marketing --like operator --schedule 'push-*'
         coord role add reader
     """
-    if like is None and (space is not None or queues):
-        raise click.UsageError("--space and --queue need --like")
-    if schedules and like != "operator":
-        raise click.UsageError("--schedule needs --like operator")
-    can_isolate = like == "enqueuer" and bool(queues)
-    if isolated and not can_isolate:
-        raise click.UsageError("--isolated needs --like enqueuer and --queue")
-    space = space or SPACE_DEFAULT
-    limits = {"schedules": schedules, "isolated": isolated}
-    given = _ready_made(like, space, queues, **limits) if like is not None else ()
-    client.auth.add_role(name, given, replace=replace)
+    recipe = _recipe(like, space, queues, schedules, isolated=isolated)
+    if recipe is None:
+        client.auth.add_role(name, replace=replace)
+    else:
+        add_ready_made(client, name, recipe, replace=replace)
     click.echo(f"Role {name} {'set' if replace else 'created'}")
-    if can_isolate and not isolated:
+    if like == "enqueuer" and queues and not isolated:
         hint = "the role can take the unique keys, order keys and groups of other queues"
         click.echo(f"coord: {hint}; --isolated prevents that", err=True)
-    if like is not None and not space.endswith(b"/"):
-        hint = f"the keys of this job space begin with {readable(space + b'queue/')!r}"
+    if recipe is not None and not recipe.space.endswith(b"/"):
+        hint = f"the keys of this job space begin with {readable(recipe.space + b'queue/')!r}"
         click.echo(f"coord: {hint}; is this the application's space?", err=True)
+
+
+@role.command(name="renew")
+@click.argument("names", nargs=-1)
+@_recipe_options
+@click.option("--dry-run", is_flag=True, help="Change nothing; exit with 1 if a role is outdated.")
+@write_out()
+@with_client
+def renew(
+    client: coord.Client, form: Format, names: tuple[str, ...], dry_run: bool, **options: Any
+) -> None:
+    """Give all ready-made roles, or those in NAMES, the permissions that this version needs.
+
+    Run it as root after each upgrade. What you have granted or revoked stays so, and roles of your
+    own are left alone. With --like, the roles in NAMES follow that recipe from now on; what you
+    have granted stays, and what you have revoked returns.
+
+    \b
+    Example:
+        coord role renew --dry-run
+        coord role renew
+        coord role renew mailer --like enqueuer --queue mail --isolated
+    """
+    from coord.workers import role_renewal  # the other commands need nothing of the job framework
+
+    recipe = _recipe(**options)
+    if recipe is not None and not names:
+        raise click.UsageError("--like needs the name of a role")
+    every = client.auth.roles()
+    spaces = role_renewal.job_spaces(every)
+    chosen = [each for each in every if each.name != ROOT and not names]
+    for name in names:
+        with near_names(client, role=name):
+            chosen.append(client.auth.role(name))
+        if chosen[-1].name == ROOT:
+            raise click.UsageError("the role root permits everything, and cannot be changed")
+    done: dict[str, Renewal] = {}
+
+    def renewed(found: RoleInfo) -> RoleInfo:
+        done[found.name] = role_renewal.renewal(found, spaces, recipe)
+        return done[found.name].after
+
+    for each in chosen:
+        if renewed(each) != each and not dry_run:
+            client.auth.update_role(each.name, renewed)
+    _print_renewals(list(done.values()), form, dry_run=dry_run)
+    if dry_run and any(each.added or each.removed for each in done.values()):
+        raise click.exceptions.Exit(ExitCode.NOT_DONE)
 
 
 @role.command(name="list")
@@ -147,7 +203,9 @@ def show(client: coord.Client, form: Format, name: str) -> None:
     with near_names(client, role=name):
         found = client.auth.role(name)
     if form is Format.JSON:
-        print_json({"role": found.name, "perm": [_as_json(each) for each in found.permissions]})
+        permissions = [_as_json(each) for each in found.permissions]
+        recipe = {"recipe": found.recipe.options} if found.recipe else {}
+        print_json({"role": found.name, "perm": permissions, **recipe})
     elif form is Format.TABLE:
         _print_table([found])
     else:
@@ -157,6 +215,8 @@ def show(client: coord.Client, form: Format, name: str) -> None:
             for each in found.permissions:
                 if each.access is not other:
                     click.echo(f"\t{_keys(each)}")
+        if found.recipe:
+            click.echo(f"Recipe: {found.recipe.options}")
 
 
 @role.command(name="remove")
@@ -228,14 +288,57 @@ def revoke(client: coord.Client, name: str, key: bytes, **keys: Any) -> None:
     click.echo(f"Permission is revoked from role {name}")
 
 
-def _ready_made(
-    like: str, space: bytes, queues: Sequence[str], **limits: object
-) -> tuple[Permission, ...]:
+def _recipe(
+    like: str | None,
+    space: bytes | None,
+    queues: tuple[str, ...],
+    schedules: tuple[str, ...],
+    *,
+    isolated: bool,
+) -> RoleRecipe | None:
+    if like is None and (space is not None or queues):
+        raise click.UsageError("--space and --queue need --like")
+    if schedules and like != "operator":
+        raise click.UsageError("--schedule needs --like operator")
+    if isolated and not (like == "enqueuer" and queues):
+        raise click.UsageError("--isolated needs --like enqueuer and --queue")
+    if like is None:
+        return None
     if like not in (known := kinds()):
         near = difflib.get_close_matches(like, known)
         hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
         raise click.UsageError(f"no ready-made role {like!r}; {hint}", click.get_current_context())
-    return permissions_of(like, space, queues, **limits)
+    return RoleRecipe(like, space or SPACE_DEFAULT, queues, schedules, isolated)
+
+
+def _print_renewals(found: Sequence["Renewal"], form: Format, *, dry_run: bool) -> None:
+    def recipe(each: "Renewal") -> str:
+        return each.after.recipe.options if each.after.recipe else ""
+
+    def changes(each: "Renewal") -> dict[str, Sequence[Permission]]:
+        return {"added": each.added, "removed": each.removed, "withheld": each.withheld}
+
+    if form is Format.JSON:
+        roles = [
+            {"role": each.before.name, "was": each.standing.value, "recipe": recipe(each)}
+            | {what: [*map(_as_json, given)] for what, given in changes(each).items()}
+            for each in found
+        ]
+        print_json({"dry_run": dry_run, "roles": roles})
+    elif form is Format.TABLE:
+        rows = (
+            (each.before.name, each.standing, recipe(each), *map(len, changes(each).values()))
+            for each in found
+        )
+        print_table(("role", "was", "recipe", "added", "removed", "withheld"), rows)
+    else:
+        for each in found:
+            click.echo(f"{each.before.name}: {each.summary(is_done=not dry_run)}")
+            for what, given in changes(each).items():
+                for one in given:
+                    click.echo(f"\t{what}: {one.access.name.lower()} {_keys(one, True)}")
+        if not found:
+            click.echo("There are no roles to renew")
 
 
 def _print_table(found: Iterable[RoleInfo]) -> None:

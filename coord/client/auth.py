@@ -36,6 +36,7 @@ from coord.auth.records import (
     NamedToken,
     Permission,
     Role,
+    RoleRecipe,
     Stamp,
     User,
     named_tokens,
@@ -109,10 +110,11 @@ class UserInfo:
 
 @attrs.frozen
 class RoleInfo:
-    """A role and its permissions; `root` permits everything."""
+    """A role and its permissions; `root` permits everything. A ready-made one has a recipe."""
 
     name: str
     permissions: tuple[Permission, ...]
+    recipe: RoleRecipe | None = None
 
 
 @attrs.frozen
@@ -322,7 +324,12 @@ class Auth:
     # --- roles ---
 
     async def add_role(
-        self, name: str, permissions: Iterable[Permission] = (), *, replace: bool = False
+        self,
+        name: str,
+        permissions: Iterable[Permission] = (),
+        *,
+        replace: bool = False,
+        recipe: RoleRecipe | None = None,
     ) -> None:
         """Create a role.
 
@@ -330,12 +337,13 @@ class Auth:
             name: 1 to 128 characters.
             permissions: initial permissions; see `permission`.
             replace: if the role exists, give it exactly these permissions; its users keep it.
+            recipe: what the permissions were made from, for `coord role renew`.
 
         Raises:
             Refused: ROLE_EXISTS.
         """
         name = normal_name("role", name)
-        given = Role.of(permissions)
+        given = Role.of(permissions, recipe)
 
         def added(seen: _Seen) -> Edits:
             if seen.first(2) is None:
@@ -345,6 +353,24 @@ class Auth:
             return [Put(role_key(name), roles.encode(given))]
 
         await self._change([*_COUNTS, _role_read(name)], added)
+
+    async def update_role(self, name: str, update: Callable[[RoleInfo], RoleInfo]) -> None:
+        """Give a role the permissions and the recipe that `update` returns for it.
+
+        If users or roles change meanwhile, `update` is called again, so no change is lost.
+
+        Raises:
+            Refused: ROLE_NOT_FOUND.
+        """
+        name = normal_name("role", name)
+
+        def updated(seen: _Seen) -> Edits:
+            found = _role(name, seen.first(0))
+            wanted = update(RoleInfo(name, found.granted, found.recipe))
+            after = Role.of(wanted.permissions, wanted.recipe)
+            return [] if after == found else [Put(role_key(name), roles.encode(after))]
+
+        await self._change([_role_read(name)], updated)
 
     async def remove_role(self, name: str) -> None:
         """Delete a role, and revoke it from all users.
@@ -406,8 +432,7 @@ class Auth:
 
         def granted(seen: _Seen) -> Edits:
             found = _role(role, seen.first(0))
-            others = [each for each in found.granted if _place(each) != _place(given)]
-            after = Role.of((*others, given))
+            after = found.edited(given.place, given)
             return [] if after == found else [Put(role_key(role), roles.encode(after))]
 
         await self._change([_role_read(role)], granted)
@@ -432,10 +457,9 @@ class Auth:
 
         def revoked(seen: _Seen) -> Edits:
             found = _role(role, seen.first(0))
-            others = tuple(each for each in found.granted if _place(each) != place)
-            if len(others) == len(found.granted):
+            if all(each.place != place for each in found.granted):
                 raise error_from(ErrorCode.PERMISSION_NOT_GRANTED, role)
-            return [Put(role_key(role), roles.encode(Role.of(others)))]
+            return [Put(role_key(role), roles.encode(found.edited(place)))]
 
         await self._change([_role_read(role)], revoked)
 
@@ -443,13 +467,13 @@ class Auth:
         """Return all roles by name, including root, which always exists."""
         (reply,) = await self._read([ops.get(ROLES, prefix=True)])
         found = {kv.key.removeprefix(ROLES).decode(): kv for kv in reply.kvs}
-        return tuple(RoleInfo(name, _allowed(name, kv)) for name, kv in found.items())
+        return tuple(_info(name, kv) for name, kv in found.items())
 
     async def role(self, name: str) -> RoleInfo:
         """Return one role. Refused: ROLE_NOT_FOUND."""
         name = normal_name("role", name)
         reply = await self._client.get(role_key(name))
-        return RoleInfo(name, _allowed(name, reply.kvs[0] if reply.kvs else None))
+        return _info(name, reply.kvs[0] if reply.kvs else None)
 
     async def permissions(self, user: str) -> tuple[Permission, ...]:
         """Return the permissions of all roles of a user. Refused: USER_NOT_FOUND."""
@@ -457,7 +481,7 @@ class Auth:
         for name in (await self.user(user)).roles:
             kvs = (await self._client.get(role_key(name))).kvs
             if kvs or name == ROOT:  # a deleted role allows nothing
-                found += _allowed(name, kvs[0] if kvs else None)
+                found += _info(name, kvs[0] if kvs else None).permissions
         return tuple(found)
 
     # --- log-ins ---
@@ -640,10 +664,11 @@ def _role(name: str, kv: KeyValue | None) -> Role:
     return roles.decode(kv.value)
 
 
-def _allowed(name: str, kv: KeyValue | None) -> tuple[Permission, ...]:
+def _info(name: str, kv: KeyValue | None) -> RoleInfo:
     if name == ROOT:
-        return (Permission(Access.READWRITE, b"\0", ops.FROM_KEY_END),)
-    return _role(name, kv).granted
+        return RoleInfo(name, (Permission(Access.READWRITE, b"\0", ops.FROM_KEY_END),))
+    found = _role(name, kv)
+    return RoleInfo(name, found.granted, found.recipe)
 
 
 def _role_read(name: str) -> Range:
@@ -653,7 +678,3 @@ def _role_read(name: str) -> Range:
 def _without(role: str, key: bytes, user: User) -> Put:
     kept = tuple(each for each in user.roles if each != role)
     return Put(key, users.encode(replace(user, roles=kept)))
-
-
-def _place(given: Permission) -> tuple[bytes, bytes, bytes]:
-    return given.key, given.range_end, given.pattern

@@ -85,6 +85,7 @@ class Auth:
     revoke_token = _portal_auth(auth.Auth.revoke_token)
     tokens = _portal_auth(auth.Auth.tokens)
     add_role = _portal_auth(auth.Auth.add_role)
+    update_role = _portal_auth(auth.Auth.update_role)
     remove_role = _portal_auth(auth.Auth.remove_role)
     grant_permission = _portal_auth(auth.Auth.grant_permission)
     revoke_permission = _portal_auth(auth.Auth.revoke_permission)

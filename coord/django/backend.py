@@ -75,6 +75,7 @@ _OF_APP = (
     "include",
     "bind_queues",
     "outbox_queues",
+    "strict",
     *Access.__annotations__,
 )
 _OPTIONS = (*_OF_APP, "defaults", "console_url", "enqueue", "databases", "schedules")
@@ -95,7 +96,7 @@ class _Shared:
         for name in ("hooks", "codecs"):
             given[name] = [_instance(each) for each in given.get(name, ())]
         self.options = dict(options)
-        self.mode = options.get("enqueue", "immediate")
+        self.mode = options.get("enqueue", "outbox" if options.get("strict") else "immediate")
         if self.mode not in _MODES:
             raise ImproperlyConfigured(f"enqueue {self.mode!r}: one of {', '.join(_MODES)}")
         named = options.get("databases") or DEFAULT_DB_ALIAS
@@ -338,7 +339,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                 _check_queue(queue)
             except Misuse as error:
                 yield checks.Error(f"QUEUES of TASKS[{self.alias!r}]: {error}", id="coord.E004")
-        if "enqueue" not in self.options:
+        if "enqueue" not in self.options and not self.options.get("strict"):
             yield checks.Warning(
                 f"tasks of TASKS[{self.alias!r}] can run before their transaction has committed",
                 hint='Set "enqueue" in its OPTIONS to "outbox", "on_commit" or "immediate".',

@@ -76,6 +76,7 @@ class Runnable:
         queues: the queues or patterns from which it runs; () for all.
         handles_events: whether its jobs come from the steward, which cannot seal them.
         restartable: see `App.job`.
+        unprotected: the protections that are off in its application.
     """
 
     run_in: str
@@ -95,6 +96,7 @@ class Runnable:
     queues: tuple[str, ...] = ()
     handles_events: bool = False
     restartable: bool = True
+    unprotected: tuple[str, ...] = ()
 
     @property
     def parameters(self) -> Parameters:
@@ -110,6 +112,7 @@ class Runnable:
             journal_format=JOURNAL_FORMAT,
             codecs=codecs,
             requires_seal=self._requires_seal,
+            unprotected=self.unprotected,
         )
         return with_declaration(found, self.options, self._signature) if self.options else found
 

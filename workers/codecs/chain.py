@@ -18,6 +18,7 @@ from coord.workers.codecs.compression import Compression
 from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.encoded import (
     ENCODED,
+    ENCRYPTED,
     MARK,
     SEAL,
     codecs_text,
@@ -38,8 +39,10 @@ _JSON, _MSGPACK = b"j", b"m"
 class Codecs:
     """A chain of codecs."""
 
-    def __init__(self, codecs: Iterable[Codec]) -> None:
+    def __init__(self, codecs: Iterable[Codec], *, strict: bool = False) -> None:
         """Take the codecs in the order in which they encode.
+
+        With `strict`, an encryption among them is required, and covers the output.
 
         Raises:
             Misuse: one is not a Codec, its name is invalid or taken, or it follows LargeValues.
@@ -55,12 +58,15 @@ class Codecs:
         if len(self.names) < len(decoders) or not all(map(_NAME.fullmatch, self.names)):
             detail = f"codecs {self.names}: each needs a name of its own, of letters and digits"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
-        self.covers_output = any(each.covers_output for each in self._codecs)
+        encrypting = [each for each in self._codecs if each.name.startswith(ENCRYPTED)]
+        self.encrypts = bool(encrypting)
+        enforced = encrypting if strict else []
+        self.covers_output = bool(enforced) or any(each.covers_output for each in self._codecs)
         self.blocks = any(each.blocks for each in self._codecs)
-        sealing = (each for each in self._codecs if each.sealed or each.required)
+        sealing = enforced + [each for each in self._codecs if each.sealed or each.required]
         self._sealing = {name for each in sealing for name in each.decoders}
         self.seals = bool(self._sealing)
-        self.requires_seal = any(each.required for each in self._codecs)
+        self.requires_seal = bool(enforced) or any(each.required for each in self._codecs)
 
     def encode_args(
         self, job: str, args: Mapping[str, object], added: Collection[str] = ()

@@ -78,8 +78,9 @@ class AppBase(HidesPlumbing):
         read_from: ReadFrom = "leader",
         include: Iterable[str] = (),
         codecs: Iterable[Codec] = (),
-        bind_queues: bool | Mapping[str, Iterable[str]] = False,
+        bind_queues: bool | Mapping[str, Iterable[str]] | None = None,
         outbox_queues: Iterable[str] | None = None,
+        strict: bool = False,
         **access: Unpack[Access],
     ) -> None:
         """Create an application without job functions.
@@ -101,8 +102,12 @@ class AppBase(HidesPlumbing):
                 LargeValues.
             bind_queues: run each function only from its declared queue; a job in another one is
                 dead. A mapping also binds all, and gives further queues or patterns by function.
+                None: as `strict`.
             outbox_queues: the only queues or patterns that the rows of an outbox may reach, with
-                the unique keys, order keys and groups that belong to them. None for all.
+                the unique keys, order keys and groups that belong to them. None: all, or with
+                `strict` those of its functions.
+            strict: turn on all protections: `bind_queues`, `outbox_queues`, `required` and
+                `covers_output` of its Encryption, and `--known` of commands that name it.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
                 their own options and environment instead.
         """
@@ -110,9 +115,12 @@ class AppBase(HidesPlumbing):
         self.timer = timer or WallTimer()
         self._hooks = checked_hooks(hooks)
         given = tuple(codecs)
-        self.codecs = Codecs(given) if given else None
-        self._further_queues = _further_queues(bind_queues)
-        self.outbox_queues = None if outbox_queues is None else _queues(outbox_queues)
+        if not isinstance(strict, bool):
+            raise Misuse(f"strict {strict!r:.100}: True or False", ErrorCode.INVALID_OPTION)
+        self.strict = strict
+        self.codecs = Codecs(given, strict=strict) if given else None
+        self._further_queues = _further_queues(strict if bind_queues is None else bind_queues)
+        self.outbox_queues = outbox_queues
         self.include = _modules(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._declared_in = calling_file()
@@ -158,6 +166,31 @@ class AppBase(HidesPlumbing):
             Misuse: an address is invalid.
         """
         return endpoints_from(self._endpoints or None, {})
+
+    @property
+    def outbox_queues(self) -> tuple[str, ...] | None:
+        """The only queues or patterns that the rows of an outbox may reach; None for all."""
+        if self._outbox_queues is not None or not self.strict:
+            return self._outbox_queues
+        declared = (job.default_options.queue for job in self._jobs.values())
+        further = (each for queues in (self._further_queues or {}).values() for each in queues)
+        return tuple(dict.fromkeys((*declared, *further)))
+
+    @outbox_queues.setter
+    def outbox_queues(self, queues: Iterable[str] | None) -> None:
+        self._outbox_queues = None if queues is None else _queues(queues)
+
+    @property
+    def _unprotected(self) -> tuple[str, ...]:
+        """The names of the protections that `strict` would turn on."""
+        codecs = self.codecs if self.codecs and self.codecs.encrypts else None
+        is_off = {
+            "bind_queues": self._further_queues is None,
+            "outbox_queues": self._outbox_queues is None and not self.strict,
+            "required": codecs and not codecs.requires_seal,
+            "covers_output": codecs and not codecs.covers_output,
+        }
+        return tuple(name for name in is_off if is_off[name])
 
     @property
     def hooks(self) -> tuple[Hooks, ...]:

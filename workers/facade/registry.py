@@ -341,7 +341,9 @@ class Registry(Producer):
         if (further := self._further_queues) is not None:
             queues = (job.default_options.queue, *further.get(job.name, ()))
             runnable = evolve(runnable, queues=queues)
-        self._runnables[job.name] = evolve(runnable, options=job.default_options)
+        self._runnables[job.name] = evolve(
+            runnable, options=job.default_options, unprotected=self._unprotected
+        )
         self._origins[job.name] = Origin.of(job.function)
         return job
 

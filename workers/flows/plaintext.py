@@ -20,12 +20,15 @@ async def refuse_plaintext(
 
     `job` is an id, or the name of a function. `override` names the option that allows it.
     """
-    if codecs and _encrypts(codecs.names):
+    if codecs and codecs.encrypts:
         return
-    found = await find_if_allowed(site, job) if isinstance(job, JobId) else None
+    found, is_hidden = None, isinstance(job, JobId)
+    with if_permitted():
+        found = await find(site, job) if isinstance(job, JobId) else None
+        is_hidden = False
     catalog = await read_catalog(site.client, site.places)
     declared = list(_declarations(catalog, found.name if found else job))
-    if isinstance(job, JobId) and not (found or declared):  # it may be any, in another queue
+    if is_hidden and not declared:  # it may be any, declared for another queue
         published = (each for release in catalog.published for each in release.functions.values())
         declared = [each for each in published if each.version]
     if any(each.requires_seal for each in declared):  # it would drop even a signal without a value
@@ -33,10 +36,12 @@ async def refuse_plaintext(
     args = found.job.args if found and found.job else ()
     names = [each.removeprefix(MARK) for each in args if each.startswith(MARK)]
     names += [name for each in declared for name in each.codecs]
-    if value is not None and catalog.is_hidden and not _encrypts(names):
+    is_unknown = catalog.is_hidden or (is_hidden and not declared)
+    if value is not None and is_unknown and not _encrypts(names):
         raise misuse(
-            f"this user may not read whether job {job} is encrypted, and this value would not be: "
-            f"give the user the role signaller, or allow that with {override}"
+            f"this user cannot tell whether job {job} is encrypted, and this value would not be: "
+            f"that takes the role signaller, and a worker that has declared the function; or allow "
+            f"it with {override}"
         )
     if value is not None and _encrypts(names):
         raise misuse(

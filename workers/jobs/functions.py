@@ -36,6 +36,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         shapes: the types of its arguments by name, as JSON; see `coord.workers.app.shapes`.
         journal_format: the latest format of journals that its worker reads.
         requires_seal: whether it runs only sealed calls.
+        unprotected: the protections that are off in its application; 0.4.0 names none.
     """
 
     required: tuple[str, ...] = ()
@@ -49,6 +50,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     shapes: str = ""
     journal_format: int = 1
     requires_seal: bool = False
+    unprotected: tuple[str, ...] = ()
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""

@@ -25,6 +25,7 @@ from coord.workers.jobs.tracebacks import headline
 from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
 from coord.workers.overview.flow_findings import find_flow_findings
+from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
 from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
@@ -82,6 +83,7 @@ class Facts:
         runs: the health of schedules and pipelines.
         quotas: the quotas, with their usage.
         relays: the last report on each outbox.
+        protections: the roles that are outdated, and the protections that are off.
     """
 
     unix_ms: int
@@ -99,6 +101,7 @@ class Facts:
     runs: RunHealth = field(factory=RunHealth)
     relays: tuple[RelayReport, ...] = ()
     quotas: tuple[QuotaView, ...] = ()
+    protections: tuple[Finding, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -130,7 +133,8 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             cluster=cluster,
             quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
             flows=await find_flow_findings(store),
-            relays=await read_reports(store),
+            relays=(relays := await read_reports(store)),
+            protections=await find_protection_findings(store, has_outbox=bool(relays)),
             runs=await read_run_health(store.site),
         )
     except CoordError as error:

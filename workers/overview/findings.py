@@ -43,6 +43,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += _limits(facts)
         found += _quotas(facts)
         found += facts.flows
+        found += facts.protections
         found += relay_findings(facts.relays, facts.unix_ms)
     order = list(Severity)
     return sorted(found, key=lambda finding: order.index(finding.severity))

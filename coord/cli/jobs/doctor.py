@@ -36,7 +36,7 @@ from coord.workers.overview.report import document, lines, write_archive
 async def doctor(
     store: JobStore, form: Format, out: Path | None, with_values: bool, compare: bool
 ) -> None:
-    """Check members, workers, queues, schedules and limits for problems.
+    """Check members, workers, queues, schedules, limits, roles and protections for problems.
 
     The exit code is 0 if there are no errors or warnings, else 1. Changes nothing.
 

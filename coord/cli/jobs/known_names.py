@@ -11,7 +11,9 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
+from coord.cli.jobs.application import named_app
 from coord.errors import NotDone
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.functions import wanted_by
@@ -23,15 +25,26 @@ from coord.workers.limits.rule import queue_of
 from coord.workers.limits.store import LimitStore
 from coord.workers.worker_registry import knowing_workers, living_workers
 
+_STRICT_HINT = "; the application is strict, so this needs --no-known"
+
 
 def known_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `--known`, passed as `only_known`."""
     return click.option(
-        "--known",
+        "--known/--no-known",
         "only_known",
-        is_flag=True,
-        help="Refuse unknown names. Default: only warn, and suggest similar names.",
+        default=False,
+        help="Refuse unknown names. Default: only if the application in -A is strict; else warn, "
+        "and suggest similar names.",
     )(command)
+
+
+def _is_known_by_default() -> bool:
+    """Tell whether the running command takes `--known` from a strict application."""
+    context = click.get_current_context(silent=True)
+    if context is None or context.get_parameter_source("only_known") is not ParameterSource.DEFAULT:
+        return False
+    return (loaded := named_app()) is not None and loaded.app.strict
 
 
 def warn_unknown(what: str, name: str, known: Collection[str], *, only_known: bool) -> None:
@@ -42,13 +55,14 @@ def warn_unknown(what: str, name: str, known: Collection[str], *, only_known: bo
     Raises:
         NotDone: the name is unknown and `only_known` is set.
     """
-    if name in known or not (known or only_known):
+    is_strict = _is_known_by_default()
+    if name in known or not (known or only_known or is_strict):
         return
     near = difflib.get_close_matches(name, known)
     warning = f"unknown {what} {name!r}"
     warning += f"; similar names: {', '.join(near)}" if near else ""
-    if only_known:
-        raise NotDone(warning)
+    if only_known or is_strict:
+        raise NotDone(warning + _STRICT_HINT * is_strict)
     click.echo(f"coord: {warning}", err=True)
 
 
@@ -102,6 +116,6 @@ async def warn_if_unrunnable(
         known = {name for each in serving if each.known for name in each.known.functions}
         near = [name for name in difflib.get_close_matches(job.name, known) if name != job.name]
         warning += f"; similar names: {', '.join(near)}" if near else ""
-    if only_known:
-        raise NotDone(f"job {job.name}: {warning}")
+    if (is_strict := _is_known_by_default()) or only_known:
+        raise NotDone(f"job {job.name}: {warning}{_STRICT_HINT * is_strict}")
     click.echo(f"coord: job {job.name} will wait: {warning}", err=True)

@@ -3,6 +3,7 @@
 The table in docs/users.md is the outcome. If it differs, the failure prints the right row.
 """
 
+import json
 import shlex
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ from attrs import frozen
 from click.testing import CliRunner
 
 import coord
+from coord.auth import records
 from coord.cli.main import main
 from coord.cli.ready_made_roles import kinds, permissions_of
 from coord.client import ops
@@ -282,19 +284,25 @@ class User:
         return DENIED not in reply.text
 
 
-@pytest.fixture(scope="module")
-def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, User]]:
+@pytest.fixture(scope="module", params=["today", pytest.param("0.4.0", marks=pytest.mark.long)])
+def users(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[dict[str, User]]:
     assert sorted(KINDS) == list(kinds())
     roles = {kind: permissions_of(kind, AT.space, ()) for kind in KINDS}
     roles |= {f"{kind} of mail": permissions_of(kind, AT.space, ["mail"]) for kind in RESTRICTABLE}
     # The rows hold without isolation too, which only adds shared keys and groups.
     roles["enqueuer of mail"] = permissions_of("enqueuer", AT.space, ["mail"], isolated=True)
+    if request.param == "0.4.0":  # as that release has stored them
+        golden = json.loads((Path(__file__).parents[2] / "golden/roles-0.4.json").read_text())
+        stored = {name: golden[name.replace(" of ", "-")]["stored"] for name in roles}
+        roles = {name: records.roles.decode(bytes.fromhex(stored[name])).granted for name in roles}
     folder = tmp_path_factory.mktemp("roles")
     with started_cluster(folder, nodes=1) as cluster, ExitStack() as stack:
         at, enter = cluster.endpoints, stack.enter_context
         root = enter(coord.connect(at, user="root", password=ROOT_PASSWORD))
-        request = users_on(0, *(op for name in roles for op in user_ops(name, "x", *roles[name])))
-        assert root.txn(request.compare, request.success).succeeded
+        made = users_on(0, *(op for name in roles for op in user_ops(name, "x", *roles[name])))
+        assert root.txn(made.compare, made.success).succeeded
         world = World(at, root, enter(App(at, user="root", password=ROOT_PASSWORD)), folder)
         enter(world.answering_log_requests())
         found = {}

@@ -326,6 +326,8 @@ class Settings(SimpleTestCase):
         assert found() == []
         with with_tasks(QUEUES=["a b"], OPTIONS={"endpoints": "tcp://host:port"}):
             assert sorted(found()) == ["coord.E003", "coord.E004", "coord.W001"], found()
+        with with_tasks(OPTIONS={"strict": True}):
+            assert found() == []
         for wrong in (
             {"endpoint": ""},
             {"enqueue": True},
@@ -421,6 +423,14 @@ class PlainEnqueue(TransactionTestCase):
             self.assertRaisesMessage(Misuse, "'default' is not in outbox_queues"),
         ):
             tasks.echo.enqueue()
+
+    def test_strict_uses_an_outbox_for_the_queues_of_the_tasks(self):
+        with with_tasks(QUEUES=[], OPTIONS={"strict": True, "space": "strict/"}):
+            with mock.patch("coord.django.backend.take_shortcut", return_value=None) as sent:
+                tasks.echo.enqueue()
+            assert sent.call_count == 1
+            with self.assertRaisesMessage(Misuse, "'stray' is not in outbox_queues"):
+                tasks.echo.using(queue_name="stray").enqueue()
 
     def test_a_refused_row_does_not_leave_later_ones_to_the_relay(self):
         full = mock.patch("coord.django.commits.enqueue_ahead", side_effect=Misuse("no room"))

@@ -1,0 +1,49 @@
+"""Names the protections of applications that are off where they would keep somebody out."""
+
+from collections.abc import Iterator, Sequence
+
+from coord.diagnostics.finding import Finding, note
+from coord.workers.app.catalog import read_catalog
+from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.role_findings import RoleFacts, read_roles, role_findings
+
+NAMES_TOLD = 3
+
+
+async def find_protection_findings(store: JobStore, *, has_outbox: bool) -> tuple[Finding, ...]:
+    """Return what is wrong with the roles and the protections of a space."""
+    roles = await read_roles(store.client, store.places)
+    published = (await read_catalog(store.client, store.places)).published
+    return (
+        *role_findings(roles, store.places),
+        *protection_findings(published, roles, store.places, has_outbox=has_outbox),
+    )
+
+
+def protection_findings(
+    published: Sequence[KnownFunctions], roles: RoleFacts, places: KeyLayout, *, has_outbox: bool
+) -> Iterator[Finding]:
+    """Yield a note for each protection that is off for some function, if it matters."""
+    # Workers name the last two only for applications that encrypt.
+    dangers = {
+        "required": "whoever may enqueue can have plain or mixed arguments run, without the key",
+        "covers_output": "errors and logs are stored readable, though arguments are encrypted",
+    }
+    if narrow := roles.enqueuers_of_some_queues(places):
+        dangers["bind_queues"] = f"the role {_some(sorted(narrow))} can run them from its queues"
+    elif not roles.is_complete:
+        dangers["bind_queues"] = "any role for some queues can run them from its own"
+    if has_outbox and roles.needs_log_ins:
+        dangers["outbox_queues"] = "whoever may write to the outbox can enqueue as its relay"
+    functions = [pair for release in published for pair in release.functions.items()]
+    for protection, danger in sorted(dangers.items()):
+        if names := sorted({name for name, each in functions if protection in each.unprotected}):
+            text = f"is off for {_some(names)}: {danger}; turn it on, or use App(strict=True)"
+            yield note(f"protection {protection}", text)
+
+
+def _some(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_TOLD
+    return ", ".join(names[:NAMES_TOLD]) + (f" and {more} more" if more > 0 else "")

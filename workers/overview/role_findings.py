@@ -1,0 +1,103 @@
+"""Finds roles that are outdated, or that lack what a protection needs."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, cast
+
+from attrs import frozen
+
+from coord.auth.records import ROOT, Access, Permission, RoleRecipe
+from coord.auth.rights import Rights, span_of
+from coord.client.auth import RoleInfo, UserInfo
+from coord.client.ops import prefix_end
+from coord.diagnostics.finding import Finding, error, note, warning
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.role_renewal import Renewal, Standing, job_spaces, renewal
+
+if TYPE_CHECKING:
+    from coord.client.client import Client
+
+
+@frozen
+class RoleFacts:
+    """The users and roles that the doctor's user may see.
+
+    Attributes:
+        needs_log_ins: whether the cluster requires log-ins.
+        is_complete: whether these are all; other users than root see only their own.
+    """
+
+    users: Sequence[UserInfo] = ()
+    roles: Sequence[Renewal] = ()
+    needs_log_ins: bool = False
+    is_complete: bool = True
+
+    def enqueuers_of_some_queues(self, places: KeyLayout) -> dict[str, RoleRecipe]:
+        """Return the recipes of the roles that may enqueue only into some queues of a space."""
+        return {
+            each.after.name: recipe
+            for each in self.roles
+            if (recipe := each.after.recipe or each.resembles)
+            and (recipe.kind, recipe.space) == ("enqueuer", places.space)
+            and recipe.queues
+        }
+
+
+async def read_roles(client: object, places: KeyLayout) -> RoleFacts:
+    """Return the users and roles; none for a client that has no users, such as the test kit's."""
+    if not hasattr(client, "auth"):
+        return RoleFacts()
+    real = cast("Client", client)
+    with if_permitted():
+        users, roles = await real.auth.users(), await real.auth.roles()
+        return RoleFacts(users, _renewals(roles, places), (await real.auth.status()).enabled)
+    user = await real.auth.user(await real.whoami())
+    own = [await real.auth.role(name) for name in user.roles]
+    return RoleFacts([user], _renewals(own, places), needs_log_ins=True, is_complete=False)
+
+
+def _renewals(roles: Sequence[RoleInfo], places: KeyLayout) -> list[Renewal]:
+    spaces = job_spaces(roles) | {places.space}
+    return [renewal(role, spaces) for role in roles if role.name != ROOT]
+
+
+def role_findings(facts: RoleFacts, places: KeyLayout) -> Iterator[Finding]:
+    """Yield what is wrong with the roles of a cluster, and with the users of a space."""
+    if not facts.is_complete:
+        yield note("roles", "only those of this user were checked; root can check all")
+    for each in facts.roles:
+        about = f"role {each.before.name}"
+        if each.standing is Standing.OUTDATED:
+            yield warning(about, "is outdated; as root, run coord role renew")
+        elif each.resembles is not None:
+            yield note(about, f"does not follow releases, and {each.hint}")
+    for name, recipe in facts.enqueuers_of_some_queues(places).items():
+        if not recipe.isolated:
+            isolate = f"coord role renew {shlex.quote(name)} {recipe.options} --isolated"
+            text = "is not isolated: it can take the unique keys, order keys and groups of other"
+            yield note(f"role {name}", f"{text} queues; to prevent that, run {isolate}")
+    granted = {each.before.name: each.before.permissions for each in facts.roles}
+    for user in facts.users:
+        if ROOT not in user.roles:
+            permissions = [each for name in user.roles for each in granted.get(name, ())]
+            yield from _user(user.name, permissions, places)
+
+
+def _user(name: str, permissions: Sequence[Permission], places: KeyLayout) -> Iterator[Finding]:
+    """Yield what a user lacks who may change jobs; ready-made roles lack nothing of it."""
+    written = (span_of(e.key, e.range_end) for e in permissions if e.access is not Access.READ)
+    if not any(low < prefix_end(places.queues) and places.queues < high for low, high in written):
+        return
+    rights, about = Rights(permissions), f"user {name}"
+    if not rights.may_read(places.quotas, prefix_end(places.quotas)):
+        grant = f"coord role grant ROLE read --prefix {_text(places.quotas)}"
+        yield error(about, f"may not read the quotas, so it cannot add or run jobs; run {grant}")
+    optional = (places.subscriptions, places.errors)
+    if lacking := [_text(at) for at in optional if not rights.readable(at, prefix_end(at))]:
+        text = "its changes of jobs are refused once, and sent again with less"
+        yield note(about, f"may not read {' and '.join(lacking)}, so {text}; use a ready-made role")
+
+
+def _text(key: bytes) -> str:
+    return key.decode(errors="backslashreplace")
