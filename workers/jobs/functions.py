@@ -153,6 +153,8 @@ def encode_functions(known: KnownFunctions) -> bytes:
     for detail in ("shapes", "options"):
         if len(value) > VALUE_BYTES_MAX // 2:
             less = {name: replace(each, **{detail: ""}) for name, each in known.functions.items()}
+            # They are those of the application, so one function is enough to tell them.
+            less |= {name: replace(less[name], unprotected=()) for name in sorted(less)[1:]}
             known = replace(known, functions=less)
             value = msgspec.json.encode(known, order="deterministic")
     return value
