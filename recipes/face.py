@@ -112,7 +112,7 @@ class BlockingProxy:
     @property
     def _portal(self) -> Portal:
         """The client's thread. What holds nothing of the parent moves to that of a forked child."""
-        if self._made_on.is_inherited and getattr(self._target, "_outlives_fork", False):
+        if getattr(self._target, "_outlives_fork", False) and self._made_on.is_inherited:
             if isinstance(self._target, View):
                 self._target._notice_fork()
             self._made_on = self._made_on.find_current()
