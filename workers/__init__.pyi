@@ -121,6 +121,7 @@ from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
 from coord.workers.quotas.store import QuotaStore as QuotaStore
 from coord.workers.schedules.calendar import Calendar as Calendar
+from coord.workers.schedules.intervals import IntervalRecord as IntervalRecord
 from coord.workers.schedules.runs import RunRecord as RunRecord
 from coord.workers.schedules.schedule import Backfill as Backfill
 from coord.workers.schedules.schedule import CatchUp as CatchUp

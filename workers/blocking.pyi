@@ -37,6 +37,7 @@ from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.edits import Version
+from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.manual_runs import Day
 from coord.workers.schedules.runs import Fired, RunRecord
@@ -386,7 +387,7 @@ class ScheduleStore:
     def resume(
         self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
     ) -> int:
-        """Resume a schedule. Due times during the pause are skipped; see `backfill`."""
+        """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
     def remove(
         self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
     ) -> int:
@@ -467,6 +468,10 @@ class ScheduleStore:
         """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting."""
+    def intervals(
+        self, name: str, first: Day | None = ..., last: Day | None = ..., *, holes: bool = ...
+    ) -> tuple[IntervalRecord, ...]:
+        """Return a record for each interval of a schedule, whether it has had a run or not."""
     def new_firings(self, name: str) -> Iterator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
     def standing(self, name: str) -> StartedId | None:

@@ -30,14 +30,16 @@ class EventType(StrEnum):
     PIPELINE_FAILED = "pipeline.failed"
     PIPELINE_CANCELLED = "pipeline.cancelled"
     DEADLINE_MISSED = "deadline.missed"
+    SCHEDULE_SKIPPED = "schedule.skipped"
+    GATE_FAILED = "gate.failed"
 
 
 class LifecycleEvent(msgspec.Struct, frozen=True):
-    """The end of a job or pipeline, or a missed deadline. It has no arguments and no result.
+    """The end of a job or pipeline, or trouble of a schedule or gate; no arguments or result.
 
     Attributes:
         type: what has happened.
-        name: the name of the job function or pipeline; for a deadline, of the schedule.
+        name: the name of the job function, pipeline, schedule or gate.
         subject: the id of the job or pipeline; "" if a late run has none.
         unix_ms: when it happened; see `time`.
         cause: why it did not succeed, in at most 500 characters.

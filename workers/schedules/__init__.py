@@ -6,5 +6,6 @@ store, edits            `ScheduleStore`, and edits with their history
 plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision
 runs, manual_runs       the history of runs; runs on request and backfills
+intervals, owed         a record for each interval; the due times that wait for their turn
 timeline                past due times across edits of the rule, for repairs (no I/O)
 """

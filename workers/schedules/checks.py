@@ -7,6 +7,7 @@ already stored are not affected.
 
 import logging
 import re
+from collections.abc import Iterator
 from datetime import datetime
 from functools import lru_cache
 from pathlib import Path
@@ -162,14 +163,14 @@ def _within(field: str, number: int, lowest: int, highest: int) -> None:
 def as_meant(schedule: Schedule) -> Schedule:
     """Return a schedule with a time zone and holidays that are the same on every machine.
 
-    Steps longer than their field are logged.
+    Steps longer than their field, and days that may be meant otherwise, are logged.
 
     Raises:
         Misuse: its zone is that of this machine, and has no known name.
     """
     rule = schedule.rule
     if isinstance(rule, Cron):
-        for fault in long_steps(rule.line):
+        for fault in (*long_steps(rule.line), *misleading_days(rule)):
             log.warning("schedule %s: cron line %r: %s", schedule.name, rule.line, fault)
     calendar = None if rule.calendar is None else as_stored(rule.calendar)
     meant = msgspec.structs.replace(rule, zone=_named(rule.zone), calendar=calendar)
@@ -189,6 +190,27 @@ def long_steps(line: str) -> list[str]:
                     words = f"the step {step[3]} is beyond {name} {first}-{last}"
                     found.append(f"{words}, so only {first} is due; for longer intervals use Every")
     return found
+
+
+def misleading_days(rule: Cron) -> Iterator[str]:
+    """Yield a message for each way in which a checked rule may have other days than it seems to."""
+    fields = rule.line.split()
+    if len(fields) < 5:
+        return
+    day, _, weekday = fields[-3:]
+    if day == "?" and re.search(r"(?<![#/\d])\d", weekday):
+        yield "Sunday is 0 or 7 here, but 1 in Quartz; names such as MON-FRI mean the same in both"
+    if day not in ("*", "?") and weekday not in ("*", "?") and "*" in (day[0], weekday[0]):
+        yield (
+            "day of month and day of week must both match, because one begins with *; "
+            "in Airflow one is enough. For that, write a range such as 1-31/2"
+        )
+    days_off = rule.calendar is not None and (rule.calendar.working_days or rule.calendar.holidays)
+    if days_off and weekday in ("*", "?") and re.fullmatch(r"(\d+|L)(,(\d+|L))*", day.upper()):
+        yield (
+            f"if the calendar leaves out day {day} of a month, that run is dropped, and not moved "
+            "to the next working day; its time becomes part of the following interval"
+        )
 
 
 def _named(zone: str) -> str:

@@ -25,9 +25,10 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.cancellation import WAITING, cancelled, undoing
+from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
 from coord.workers.jobs.site import Site
@@ -35,8 +36,15 @@ from coord.workers.jobs.states import State as JobState
 from coord.workers.jobs.transitions import Move, ask_to_end
 from coord.workers.pipelines.cancellation import replacing
 from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
+from coord.workers.pipelines.run import decode_run
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedules, take
+from coord.workers.schedules.firing import (
+    ScheduleSnapshot,
+    active_job,
+    read_schedules,
+    skip_events,
+    take,
+)
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, encode
@@ -74,6 +82,7 @@ class _Scheduler:
         self._places = ScheduleKeys(term.places)
         self._leases = ExpiryLeases(term.client, timer)
         self._agenda = Agenda()
+        self._is_upgraded = False
         self._wakeup = asyncio.Event()
         self._cache = ScheduleCache(term.client, self._places, self._check_now)
 
@@ -131,7 +140,7 @@ class _Scheduler:
         taken: list[ScheduleSnapshot] = []
         moves: list[Move] = []
         for each in await self._knowing(names):
-            known = await self._without_ended_pipeline(each)
+            known = await self._noting_retry(await self._without_ended_pipeline(each))
             step = await self._step(known)
             if step is None:
                 assert known.state is not None
@@ -166,12 +175,40 @@ class _Scheduler:
         (is_free,) = await self._make([Move((ended,), (ops.delete(key),))])
         return evolve(known, standing=None) if is_free else known
 
+    async def _noting_retry(self, known: ScheduleSnapshot) -> ScheduleSnapshot:
+        """Count a retried pipeline as a run for the past, so that due times wait for it."""
+        standing, state = known.standing, known.state
+        if standing is None or state is None or not is_pipeline_id(standing):
+            return known
+        if state.is_backfilling or known.schedule.overlap not in (Overlap.SKIP, Overlap.QUEUE):
+            return known
+        kv = only(await self._term.client.get(PipelineKeys(self._term.places).run(standing)))
+        if kv is None or (run := decode_run(kv.value)) is None or not run.retries:
+            return known
+        return evolve(known, state=msgspec.structs.replace(state, is_backfilling=True))
+
+    async def _all_upgraded(self) -> bool:
+        if not self._is_upgraded:
+            term = self._term
+            self._is_upgraded = await all_know(term.client, term.places, Feature.REPAIRS)
+        return self._is_upgraded
+
     async def _step(self, known: ScheduleSnapshot) -> tuple[ScheduleSnapshot, Move] | None:
         """Return the next step of a schedule and its data afterwards; None if there is no step."""
         now = self._timer.now_unix_ms()
         state = known.state or ScheduleState(settled_unix_ms=now)
         standing = None if known.schedule.overlap is Overlap.ALLOW else known.standing
-        made = plan(known.schedule, state, standing, known.backfill, now, running=known.running)
+        is_behind = state.is_backfilling or state.delayed_unix_ms > 0
+        may_owe = is_behind and await self._all_upgraded()
+        made = plan(
+            known.schedule,
+            state,
+            standing,
+            known.backfill,
+            now,
+            running=known.running,
+            may_owe=may_owe,
+        )
         if made is None:
             if known.state is not None:
                 return None
@@ -184,6 +221,8 @@ class _Scheduler:
             missed = made.state.missed + len(made.fires)
             made = Plan(msgspec.structs.replace(made.state, missed=missed), backfill=made.backfill)
             move, state = take(self._places, known, made, now)
+        if (events := skip_events(self._places, known, state, now)) and await self._all_upgraded():
+            move = Move(move.compare, (*move.ops, *events))
         if made.cancel:
             assert standing is not None
             move = await cancel_previous(
@@ -217,6 +256,8 @@ class _Scheduler:
             self._check_now(name)
         else:
             self._cache.remember(evolve(known, state_value=encode(state)))
+            if state.buffered_unix_ms:  # its turn may have come while the step was under way
+                self._check_now(name)
             self._plan_next_check(known.schedule, state)
 
     def _plan_next_check(self, schedule: Schedule, state: ScheduleState) -> None:
@@ -352,7 +393,7 @@ class ScheduleCache:
             return
         self._queues[name] = schedule.queue
         self._spec_revisions[name] = kv.mod_revision
-        if schedule.overlap in (Overlap.QUEUE, Overlap.CANCEL_OLD):
+        if schedule.overlap in (Overlap.QUEUE, Overlap.QUEUE_ALL, Overlap.CANCEL_OLD):
             self._waiting.add(name)
         self._look(name)
 
@@ -389,7 +430,8 @@ class ScheduleCache:
         known = self._known.get(name)
         if known is None or known.state is None:
             return name in self._queues
-        return name in self._waiting or known.backfill is not None or known.state.is_backfilling
+        is_behind = known.state.is_backfilling or known.state.buffered_unix_ms > 0
+        return name in self._waiting or known.backfill is not None or is_behind
 
     def _stands(self, kv: KeyValue) -> None:
         name = self._schedule_of_run(kv)

@@ -25,6 +25,7 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
@@ -34,6 +35,7 @@ from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import after_edit
 from coord.workers.schedules.schedule import (
     Edit,
+    Overlap,
     Schedule,
     ScheduleState,
     decode,
@@ -131,10 +133,15 @@ class EditContext:
 
         Raises:
             Misuse: its rule is new, and never due.
+            Refused: a worker of an older version is running, which could not read it.
         """
         # A calendar may end a schedule that exists.
         if old is None or msgspec.structs.replace(old.rule, calendar=new.rule.calendar) != new.rule:
             self.check_ever_due(new)
+        if new.overlap is Overlap.QUEUE_ALL:
+            await Features(self.client, self.places.space).require(
+                Feature.REPAIRS, "overlap queue_all"
+            )
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline)
 

@@ -18,10 +18,11 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.run_info import RunInfo, run_headers
+from coord.workers.jobs.run_info import RunInfo, local_time, run_headers
 from coord.workers.jobs.transitions import Move, enqueue, queue_limit
 from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.pipelines.run import encode as encode_pipeline
@@ -42,7 +43,7 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
-from coord.workers.schedules.times import interval_start, iso, previous_due
+from coord.workers.schedules.times import interval_start, iso, next_due, previous_due
 
 SCHEDULES_MAX = 200  # per read; each needs five operations, and a transaction has at most 1024
 
@@ -207,6 +208,29 @@ def take(
     return Move(tuple(compare), tuple(steps)), state
 
 
+def skip_events(
+    places: ScheduleKeys, known: ScheduleSnapshot, after: ScheduleState, now_unix_ms: int
+) -> list[TxnOp]:
+    """Return the operation that tells subscribers of the due times that a step gives up, if any."""
+    before, schedule = known.state or after, known.schedule
+    skipped, missed = after.skipped - before.skipped, after.missed - before.missed
+    if not (skipped or missed):
+        return []
+    causes = [f"{skipped} skipped, as the previous run had not ended"] if skipped else []
+    causes += [f"{missed} missed, as no run could be started in time"] if missed else []
+    first_missed = next_due(schedule.rule, before.settled_unix_ms) if missed else None
+    event = LifecycleEvent(
+        EventType.SCHEDULE_SKIPPED,
+        schedule.name,
+        subject=str(known.standing or "") if skipped else "",
+        unix_ms=now_unix_ms,
+        cause=f"due times: {'; '.join(causes)}",
+        schedule=schedule.name,
+        due=local_time(first_missed or after.last_skipped_unix_ms, schedule.rule.zone),
+    )
+    return [emit(places.space, event)]
+
+
 def run_now(
     places: ScheduleKeys,
     known: ScheduleSnapshot,
@@ -354,9 +378,11 @@ def _fire(
     else:
         enqueued, stem = _start(places, schedule, fire, info, now_unix_ms, overlap=overlap), b""
     previous = None if _is_for_now(fire) else info.previous_unix_ms
+    is_requested = fire.cause in (Cause.RUN, Cause.BACKFILL)
+    params = dict(fire.params) if is_requested and (schedule.params or fire.params) else None
     record = ops.put(
         places.firing(schedule.name, info.number) + stem,
-        encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms, previous)),
+        encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms, previous, params)),
         same_sequence=True,
     )
     compare = enqueued.compare
@@ -366,7 +392,7 @@ def _fire(
         state,
         firings=info.number,
         backfilled=state.backfilled + is_backfill,
-        is_backfilling=state.is_backfilling if overlap else is_backfill,
+        is_backfilling=state.is_backfilling if overlap else is_requested and not _is_for_now(fire),
     )
     return Move(compare, (*enqueued.ops, record)), after
 

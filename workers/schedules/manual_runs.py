@@ -3,7 +3,8 @@
 A backfill is one key, which the steward advances in the transaction that starts each of its runs.
 """
 
-from collections.abc import Collection, Mapping, Sequence, Sized
+import logging
+from collections.abc import Mapping, Sequence, Sized
 from contextlib import suppress
 from datetime import date, datetime
 from itertools import islice
@@ -13,7 +14,7 @@ import msgspec
 from attrs import evolve, field, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import ErrorCode, Misuse, Refused, Unavailable
 from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -34,13 +35,16 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.encoded import is_encoded
+from coord.workers.jobs.features import Feature
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.edits import EditContext, read_history
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
+from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
 from coord.workers.schedules.runs import Fired, read_firings, read_runs
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -54,10 +58,19 @@ from coord.workers.schedules.schedule import (
     encode,
 )
 from coord.workers.schedules.timeline import Timeline
-from coord.workers.schedules.times import dues, interval_start, iso, next_due, parse_time
+from coord.workers.schedules.times import (
+    dues,
+    interval_start,
+    iso,
+    next_due,
+    parse_time,
+    previous_due,
+)
 
 Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
+
+log = logging.getLogger("coord.workers")
 
 
 async def known_schedule(
@@ -91,6 +104,40 @@ async def _timeline(desk: EditContext, schedule: Schedule, firings: Sequence[Fir
     return Timeline(schedule.rule, history, firings)
 
 
+async def intervals(
+    desk: EditContext, known: ScheduleSnapshot, first: Day | None, last: Day | None
+) -> list[IntervalRecord]:
+    """Return the records of a period; see `ScheduleStore.intervals`."""
+    schedule, now = known.schedule, desk.timer.now_unix_ms()
+    firings = await read_firings(desk.client, desk.places, schedule.name)
+    history = await read_history(desk.client, desk.places, schedule.name)
+    after, until = period(first or iso(0), last, schedule.rule.zone, now)
+    if first is None:
+        kept = [each.firing.due_unix_ms - 1 for each in firings]
+        created = history[0].edit.at_unix_ms if history else now
+        after = min([complete_since(firings) or created, *kept])
+    starts = Timeline(schedule.rule, history, firings).interval_starts(
+        after, until, BACKFILL_MAX + 1
+    )
+    if len(starts) > BACKFILL_MAX:
+        raise _invalid(f"more than {BACKFILL_MAX} intervals; ask for a shorter period")
+    return await read_intervals(site_of(desk), known, firings, starts)
+
+
+def _failed_params(
+    schedule: Schedule, record: IntervalRecord, given: Mapping[str, object]
+) -> dict[str, object]:
+    """Return the parameters with which an interval has failed, as far as they still exist."""
+    if record.state not in FAILED:
+        return {}
+    if record.params is None and not given:
+        raise Refused(
+            f"the run of {iso(record.due_unix_ms, record.zone)} was requested under an older "
+            f"version, which kept no parameters: give those it had, of {', '.join(schedule.params)}"
+        )
+    return {name: value for name, value in (record.params or {}).items() if name in schedule.params}
+
+
 # --- one run --------------------------------------------------------------------------------------
 
 
@@ -107,18 +154,18 @@ async def run(
     prefix = desk.places.standing(name)
     for _ in range(TRIES_MAX):
         known, now = await known_schedule(desk, name, revision), desk.timer.now_unix_ms()
-        move = run_now(
-            desk.places,
-            known,
-            now,
-            overlap=overlap,
-            interval=None if due is None else await _only_interval(desk, known.schedule, due, now),
-            params=_overrides(known.schedule, params or {}, desk.codecs),
-        )
+        given, interval = _overrides(known.schedule, params or {}, desk.codecs), None
+        if due is not None:
+            interval = await _only_interval(desk, known.schedule, due, now)
+            record = await _record_of(desk, known, *interval)
+            given = _failed_params(known.schedule, record, given) | given
+        move = run_now(desk.places, known, now, overlap=overlap, interval=interval, params=given)
         previous = ops.get(prefix, prefix=True, limit=1)
         reply = await desk.client.txn(move.compare, move.ops, [previous])
         answer = reply.replies[0]
         if isinstance(answer, PutReply):
+            if due is None:
+                await _warn_if_no_repair(desk, known, now)
             made = answer.key.rpartition(b"/")[2].decode()
             return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
         assert isinstance(answer, RangeReply)
@@ -127,6 +174,29 @@ async def run(
         if job_id is not None and not overlap:
             raise NotEnded(name, job_id)
     raise Contended
+
+
+async def _record_of(
+    desk: EditContext, known: ScheduleSnapshot, start_unix_ms: int, due_unix_ms: int
+) -> IntervalRecord:
+    firings = await read_firings(desk.client, desk.places, known.schedule.name)
+    return (await read_intervals(site_of(desk), known, firings, {due_unix_ms: start_unix_ms}))[0]
+
+
+async def _warn_if_no_repair(desk: EditContext, known: ScheduleSnapshot, now_unix_ms: int) -> None:
+    """Warn somebody who may take a run for now for the repair of the last due time."""
+    schedule = known.schedule
+    if (due := previous_due(schedule.rule, now_unix_ms)) is None:
+        return
+    # The run has started, and the caller must learn its id.
+    with suppress(Unavailable), if_permitted():
+        if (await _record_of(desk, known, due, due)).state in FAILED:
+            log.warning(
+                "schedule %s: this run is for the time since the last due time, whose run did not "
+                "succeed; to repair that one, give --due %s (due=)",
+                schedule.name,
+                iso(due, schedule.rule.zone),
+            )
 
 
 def _span(day: Day, zone: str) -> tuple[int, int]:
@@ -208,10 +278,10 @@ def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[i
 
 async def select_dues(
     desk: EditContext, known: ScheduleSnapshot, request: BackfillRequest
-) -> dict[int, int | None]:
+) -> dict[int, IntervalRecord | None]:
     """Return the due times that a backfill would run, oldest first.
 
-    With `failed` or `missing`, each has the start of its interval; otherwise the rule decides that.
+    With `failed` or `missing`, each has its record; otherwise the rule alone decides.
     """
     after, until = request.after_unix_ms, request.until_unix_ms
     check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
@@ -224,39 +294,15 @@ async def select_dues(
     timeline = await _timeline(desk, known.schedule, firings)
     times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
     _check_count(times)
-    wanted = {"failed", "cancelled", "expired"} if request.failed else set()
-    wanted |= {"missing"} if request.missing else set()
-    states = await _last_states(desk, known, firings, times)
-    if unknown := [due for due in times if states[due] == "unknown"]:
+    wanted = {*(FAILED if request.failed else ()), *(("missing",) if request.missing else ())}
+    records = await read_intervals(site_of(desk), known, firings, times)
+    if unknown := [each for each in records if each.state == "unknown"]:
         raise Refused(
             f"the history of schedule {known.schedule.name!r} does not tell what came of "
-            f"{iso(unknown[-1], known.schedule.rule.zone)}; begin after that, or run all due times"
+            f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
+            "times"
         )
-    return {due: start for due, start in times.items() if states[due] in wanted}
-
-
-async def _last_states(
-    desk: EditContext, known: ScheduleSnapshot, firings: Sequence[Fired], times: Collection[int]
-) -> dict[int, str]:
-    """Return the state of the last run of each due time; "missing" if it never had one."""
-    schedule, state = known.schedule, known.state
-    assert state is not None
-    complete_unix_ms = _complete_since(firings)
-    states = {due: "missing" if due > complete_unix_ms else "unknown" for due in times}
-    for due in times:
-        is_undecided = due > state.settled_unix_ms and not schedule.paused
-        if is_undecided or due == state.buffered_unix_ms:
-            states[due] = "waiting"  # the steward may still fire it
-    last = {each.firing.due_unix_ms: each for each in firings if each.firing.due_unix_ms in states}
-    runs = await read_runs(site_of(desk), schedule, list(last.values()))
-    return states | {each.due_unix_ms: each.state for each in runs}
-
-
-def _complete_since(firings: Sequence[Fired]) -> int:
-    """Return the time after which no forgotten run can have been due."""
-    numbers = {0, *(each.number for each in firings)}
-    after_gaps = (each for each in firings if each.number - 1 not in numbers)
-    return max((each.firing.fired_unix_ms for each in after_gaps), default=0)
+    return {each.due_unix_ms: each for each in records if each.state in wanted}
 
 
 async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:
@@ -270,6 +316,9 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
         if not times:
             return []
+        if new.failed_params:
+            what = "a backfill of runs that have failed with parameters of their own"
+            await site_of(desk).features.require(Feature.REPAIRS, what)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
         if (await desk.client.txn(guards, [ops.put(key, encode(new))])).succeeded:
@@ -280,7 +329,7 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
 def _new_backfill(
     schedule: Schedule,
     request: BackfillRequest,
-    times: Mapping[int, int | None],
+    times: Mapping[int, IntervalRecord | None],
     user: str,
     codecs: Codecs | None,
 ) -> Backfill:
@@ -288,6 +337,11 @@ def _new_backfill(
     if max_running is None:
         max_running = 0 if schedule.overlap is Overlap.ALLOW else 1
     check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
+    records = [each for each in times.values() if each is not None]
+    failed: dict[bytes, list[int]] = {}
+    for each in records:
+        if params := _failed_params(schedule, each, request.params):
+            failed.setdefault(msgspec.json.encode(params), []).append(each.due_unix_ms)
     return Backfill(
         request.after_unix_ms,
         request.until_unix_ms,
@@ -299,10 +353,11 @@ def _new_backfill(
         params=_overrides(schedule, request.params, codecs),
         total=len(times),
         interval_starts={
-            due: start
-            for due, start in times.items()
-            if start and start != interval_start(schedule.rule, due)
+            each.due_unix_ms: each.start_unix_ms
+            for each in records
+            if each.start_unix_ms not in (0, interval_start(schedule.rule, each.due_unix_ms))
         },
+        failed_params=tuple((msgspec.json.decode(key), tuple(failed[key])) for key in failed),
     )
 
 

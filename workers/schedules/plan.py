@@ -3,8 +3,8 @@
 Every due time is decided once, in order: it is fired, buffered, skipped or missed. The decision
 comes with the new state, which is written in the same transaction.
 
-A backfill takes turns with the due times of the present. These wait for its current runs, whatever
-the overlap policy is, so that a long backfill does not cost tonight's run.
+A backfill takes turns with the due times of the present. A run for the past costs none of these:
+they wait for it, and for the runs that it has delayed, until the schedule has caught up.
 """
 
 from collections.abc import Mapping
@@ -13,7 +13,9 @@ from itertools import islice
 import msgspec
 from attrs import evolve, field, frozen
 
+from coord.errors import Refused
 from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.schedules.owed import SPANS_MAX, moved_up, with_owed, without_spans
 from coord.workers.schedules.schedule import (
     Backfill,
     CatchUp,
@@ -74,6 +76,7 @@ def plan(
     now_unix_ms: int,
     *,
     running: int = 0,
+    may_owe: bool = False,
 ) -> Plan | None:
     """Return the next step of a schedule; None if there is nothing to do.
 
@@ -84,8 +87,9 @@ def plan(
         backfill: the requested backfill, if any.
         now_unix_ms: the current time.
         running: the number of runs that hold its unique key, of which a backfill can have several.
+        may_owe: whether several due times may wait; a steward of 0.4.0 would forget all but one.
     """
-    regular = _regular(schedule, state, standing, now_unix_ms)
+    regular = _regular(schedule, state, standing, now_unix_ms, may_owe=may_owe)
     if backfill is None:
         return regular
     fill = _fill(schedule, state, backfill, max(running, standing is not None))
@@ -95,16 +99,29 @@ def plan(
 
 
 def _regular(
-    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
+    schedule: Schedule,
+    state: ScheduleState,
+    standing: str | None,
+    now_unix_ms: int,
+    *,
+    may_owe: bool,
 ) -> Plan | None:
     if schedule.paused:
         return None
     if state.buffered_unix_ms and (standing is None or schedule.overlap is Overlap.ALLOW):
+        is_delayed = may_owe and (state.is_backfilling or state.delayed_unix_ms)
         after = msgspec.structs.replace(
-            state, buffered_unix_ms=0, asked_to_end="", skipped_in_a_row=0
+            moved_up(state),
+            asked_to_end="",
+            skipped_in_a_row=0,
+            delayed_unix_ms=now_unix_ms if is_delayed else 0,
         )
         return Plan(after, (Fire(state.buffered_unix_ms, Cause.BUFFERED),))
-    decided = _decide(schedule, _put_right(state, now_unix_ms), standing, now_unix_ms)
+    sound = _put_right(state, now_unix_ms)
+    if schedule.overlap is Overlap.QUEUE_ALL:
+        decided = _owe_all(schedule, sound, standing, now_unix_ms)
+    else:
+        decided = _decide(schedule, sound, standing, now_unix_ms, may_owe=may_owe)
     after = decided.state
     # A pipeline is asked again at each due time, as its clean-up may be waiting for ever.
     is_asked_again = bool(schedule.pipeline) and after.buffered_unix_ms != state.buffered_unix_ms
@@ -142,32 +159,73 @@ def after_edit(
     """Return the state to write with an edit.
 
     A rule applies from its own edit until the next one. Earlier due times that have not fired are
-    missed, and there are no due times during a pause.
+    missed, and there are no due times during a pause. With `QUEUE_ALL`, both are owed instead.
 
     Args:
         old: the schedule before the edit; None if there was none.
         state: the state before the edit, which may exist without a schedule.
         new: the schedule after the edit; None if it is removed.
         now_unix_ms: the time of the edit.
+
+    Raises:
+        Refused: due times of too many earlier rules still wait.
     """
     if state is None:
         return ScheduleState(settled_unix_ms=now_unix_ms)
     was, will_be = old is not None and not old.paused, new is not None and not new.paused
-    cannot_wait = new is None or (new.overlap is Overlap.SKIP and not state.is_backfilling)
-    if state.buffered_unix_ms and cannot_wait:
-        state = _skip(state, state.buffered_unix_ms)
-        state = msgspec.structs.replace(state, buffered_unix_ms=0, asked_to_end="")
+    state = _without_unwanted(state, new)
+    missed = state.missed
+    if old is not None and new is not None and old.overlap is Overlap.QUEUE_ALL:
+        if old.rule == new.rule and new.overlap is Overlap.QUEUE_ALL:
+            return state
+        if new.overlap is not Overlap.CANCEL_OLD:
+            state = _owe_until(state, old.rule, now_unix_ms)
+        if len(state.owed) >= SPANS_MAX:
+            raise Refused(f"due times of {SPANS_MAX} earlier rules still wait; let them run first")
     if old is not None and new is not None and old.rule == new.rule and was == will_be:
         return state
-    missed = state.missed
-    if old is not None and was:
+    if old is not None and (was or old.overlap is Overlap.QUEUE_ALL):
         missed += count_dues(old.rule, state.settled_unix_ms, now_unix_ms)
     # Never back: if the editor's clock is behind the steward's, due times would fire twice.
     settled_unix_ms = max(state.settled_unix_ms, now_unix_ms)
     state = msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
-    if old is None or new is None or old.rule == new.rule or not state.firings:
+    if old is None or new is None or old.rule == new.rule:
         return state
-    return _join_intervals(state, old.rule, new.rule)
+    has_intervals = state.firings or state.buffered_unix_ms
+    return _join_intervals(state, old.rule, new.rule) if has_intervals else state
+
+
+def _without_unwanted(state: ScheduleState, new: Schedule | None) -> ScheduleState:
+    """Skip the waiting due times that an edited schedule has no place for."""
+    if new is None or new.overlap is Overlap.CANCEL_OLD:
+        state = without_spans(state)
+    is_behind = state.is_backfilling or state.delayed_unix_ms or state.owed
+    if state.buffered_unix_ms and (new is None or (new.overlap is Overlap.SKIP and not is_behind)):
+        state = _skip(state, state.buffered_unix_ms)
+        return msgspec.structs.replace(state, buffered_unix_ms=0, asked_to_end="")
+    return state
+
+
+def _owe_until(state: ScheduleState, rule: Rule, until_unix_ms: int) -> ScheduleState:
+    """Let all undecided due times up to a time wait, however many there are."""
+    first = next_due(rule, state.settled_unix_ms)
+    if first is None or first > until_unix_ms:
+        return state
+    last = previous_due(rule, until_unix_ms + 1) or first
+    return msgspec.structs.replace(with_owed(state, rule, first, last), settled_unix_ms=last)
+
+
+def _owe_all(
+    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
+) -> Plan:
+    """Decide the due times of a schedule that gives up none."""
+    times = _ripe(schedule, state, now_unix_ms)
+    if not times:
+        return Plan(state)
+    if standing is None:
+        after = msgspec.structs.replace(state, settled_unix_ms=times[0], delayed_unix_ms=0)
+        return Plan(after, (Fire(times[0], Cause.DUE),))
+    return Plan(_owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms)))
 
 
 def _join_intervals(state: ScheduleState, old: Rule, new: Rule) -> ScheduleState:
@@ -220,7 +278,9 @@ def _fill(
         started=backfill.started + len(some),
     )
     starts = backfill.interval_starts
-    fires = tuple(Fire(due, Cause.BACKFILL, backfill.params, rule, starts.get(due)) for due in some)
+    fires = tuple(
+        Fire(due, Cause.BACKFILL, backfill.params_of(due), rule, starts.get(due)) for due in some
+    )
     return Plan(state, fires, backfill=left)
 
 
@@ -244,7 +304,12 @@ def _put_right(state: ScheduleState, now_unix_ms: int) -> ScheduleState:
 
 
 def _decide(
-    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
+    schedule: Schedule,
+    state: ScheduleState,
+    standing: str | None,
+    now_unix_ms: int,
+    *,
+    may_owe: bool,
 ) -> "Plan":
     """Decide the due times up to now, or the first ones of them."""
     # First, so that a long outage with thousands of due times costs a single step.
@@ -268,10 +333,22 @@ def _decide(
         elif schedule.overlap is Overlap.ALLOW or not occupied:
             fires.append(Fire(due, Cause.DUE))
             occupied = True
-            state = msgspec.structs.replace(state, skipped_in_a_row=0)
+            state = msgspec.structs.replace(state, skipped_in_a_row=0, delayed_unix_ms=0)
+        elif may_owe and not fires and _is_held_up_by_the_past(schedule, state, due):
+            state = with_owed(state, schedule.rule, due, due)
         else:
-            state = _give_way(overlap, state, due)
+            state = _give_way(overlap, msgspec.structs.replace(state, delayed_unix_ms=0), due)
     return Plan(state, tuple(fires))
+
+
+def _is_held_up_by_the_past(schedule: Schedule, state: ScheduleState, due_unix_ms: int) -> bool:
+    """Tell whether a due time would have found its schedule free but for runs for the past."""
+    if schedule.overlap is Overlap.CANCEL_OLD or len(state.owed) >= SPANS_MAX:
+        return False
+    # A run that lasts a whole interval is in the way even if it starts on time.
+    return state.is_backfilling or (
+        state.delayed_unix_ms > max(interval_start(schedule.rule, due_unix_ms), 0)
+    )
 
 
 def _give_way(overlap: Overlap, state: ScheduleState, due_unix_ms: int) -> ScheduleState:

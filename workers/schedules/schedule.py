@@ -134,6 +134,7 @@ class Overlap(Enum):
     QUEUE = "queue"  #: the job is enqueued when the previous one has ended; at most one waits so
     CANCEL_OLD = "cancel_old"  #: the previous job is cancelled; the new one follows its end
     ALLOW = "allow"  #: the job is enqueued anyway
+    QUEUE_ALL = "queue_all"  #: every due time runs, oldest first, one at a time, however late
 
 
 class CatchUp(Enum):
@@ -293,6 +294,15 @@ def _as_fields(name: str, given: dict[str, Any]) -> dict[str, Any]:
 # --- records of what a schedule has done ----------------------------------------------------------
 
 
+class OwedSpan(msgspec.Struct, frozen=True):
+    """Consecutive due times of a rule that wait, and the start of the first one's interval."""
+
+    rule: Rule
+    previous_unix_ms: int
+    first_unix_ms: int
+    last_unix_ms: int
+
+
 class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a schedule's due times. It remains when the schedule is removed.
 
@@ -307,9 +317,11 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
         skipped_in_a_row: number of due times skipped since the last one that fired.
         last_skipped_unix_ms: the last due time that was skipped; 0 for none.
         backfilled: how many of the `firings` were for backfills.
-        is_backfilling: whether the last run that took the unique key was one of a backfill.
+        is_backfilling: whether the last run that took the unique key was requested for the past.
         interval_starts: due times with the starts of their intervals, which come from an earlier
             rule: the first due time after an edit, and one that was waiting then.
+        owed: the due times that wait behind `buffered_unix_ms`.
+        delayed_unix_ms: when the last run began, if runs for the past had delayed it; else 0.
     """
 
     settled_unix_ms: int
@@ -323,6 +335,8 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     backfilled: int = 0
     is_backfilling: bool = False
     interval_starts: tuple[tuple[int, int], ...] = ()
+    owed: tuple[OwedSpan, ...] = ()
+    delayed_unix_ms: int = 0
 
 
 class Cause(Enum):
@@ -338,12 +352,14 @@ class Firing(msgspec.Struct, frozen=True, omit_defaults=True):
     """A job that was enqueued: for which due time, why, and when.
 
     `previous_unix_ms` is the start of its interval; None for a run for "now", or from 0.3.0.
+    `params` are those of its request; None without one, if the schedule has none, or from 0.4.0.
     """
 
     due_unix_ms: int
     cause: Cause
     fired_unix_ms: int
     previous_unix_ms: int | None = None
+    params: dict[str, object] | None = None
 
 
 class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -362,6 +378,7 @@ class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
         total: the number of its due times.
         started: how many of them have fired.
         interval_starts: by due time, the starts of intervals that do not follow from `rule`.
+        failed_params: parameters, each with the due times that have failed with them.
     """
 
     after_unix_ms: int
@@ -376,6 +393,12 @@ class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
     total: int = 0
     started: int = 0
     interval_starts: dict[int, int] = {}
+    failed_params: tuple[tuple[dict[str, object], tuple[int, ...]], ...] = ()
+
+    def params_of(self, due_unix_ms: int) -> dict[str, object]:
+        """Return the parameters that override those of the schedule for one due time."""
+        failed = (params for params, dues in self.failed_params if due_unix_ms in dues)
+        return next(failed, {}) | self.params
 
 
 class Deadline(msgspec.Struct, frozen=True):

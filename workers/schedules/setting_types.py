@@ -22,7 +22,7 @@ class ScheduleSettings(TypedDict, total=False):
     holidays: str
     working_days: bool
 
-    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow"]
+    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow", "queue_all"]
     hard_cancel: bool
     catch_up: CatchUp | Literal["all", "latest"]
     catch_up_window: Duration

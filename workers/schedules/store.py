@@ -36,6 +36,7 @@ from coord.workers.schedules import manual_runs
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
 from coord.workers.schedules.firing import active_job, read_schedule
+from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.job_settings import as_declared
 from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
@@ -231,7 +232,7 @@ class ScheduleStore:
     async def resume(
         self, name: str, *, by: str = "", why: str = "", revision: int | None = None
     ) -> int:
-        """Resume a schedule. Due times during the pause are skipped; see `backfill`.
+        """Resume a schedule. Due times during the pause are skipped, except with queue_all.
 
         Returns:
             The current revision of the schedule.
@@ -331,7 +332,8 @@ class ScheduleStore:
             overlap: enqueue the job even if the previous one has not ended, whatever the overlap
                 policy is.
             due: the past due time to run for, or its day if that has only one; None for now.
-            params: values for some of the schedule's parameters.
+            params: values for some of the schedule's parameters. A due time whose last run did
+                not succeed also gets those that were given for that run.
 
         Returns:
             The id of the job, or of the pipeline if the schedule starts one.
@@ -386,7 +388,8 @@ class ScheduleStore:
             name: the name of the schedule.
             first: the first day or time, in the schedule's zone unless it has its own.
             last: the last one, which is included; None for now.
-            failed: only due times whose last run has failed, was cancelled or has expired.
+            failed: only due times whose last run has failed, was cancelled or has expired. Each
+                gets the parameters that were given for that run, and then `params`.
             missing: only those that never had a run; together with `failed`, both kinds.
             max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
                 allows overlap.
@@ -517,6 +520,25 @@ class ScheduleStore:
         check_whole("limit", limit, 1, 2**31)
         schedule, firings = (await self.find(name)).schedule, await self._last_firings(name, limit)
         return tuple(await read_runs(manual_runs.site_of(self._desk), schedule, firings))
+
+    async def intervals(
+        self, name: str, first: Day | None = None, last: Day | None = None, *, holes: bool = False
+    ) -> tuple[IntervalRecord, ...]:
+        """Return a record for each interval of a schedule, whether it has had a run or not.
+
+        Args:
+            name: the name of the schedule.
+            first: the first day or due time; None for the beginning of its history.
+            last: the last one, which is included; None for now.
+            holes: only those that have no successful last run, and will not get one by themselves.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: the period has more than 10,000 due times.
+        """
+        known = await known_schedule(self._desk, name)
+        found = await manual_runs.intervals(self._desk, known, first, last)
+        return tuple(each for each in found if each.is_hole or not holes)
 
     async def new_firings(self, name: str) -> AsyncGenerator[Fired, None]:
         """Yield each job that a schedule enqueues from now on."""

@@ -7,9 +7,11 @@ from typing import Any
 from coord.durations import span_text
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.run_info import due_text
+from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill
 
+INTERVAL_COLUMNS = ("from", "due", "state", "params", "id", "error")
 COLUMNS = ("due", "state", "cause", "took", "id", "error")
 DUES_NAMED = 14
 
@@ -44,3 +46,22 @@ def backfill_text(backfill: Backfill) -> str:
     state = "is paused" if backfill.paused else "is in progress"
     pace = f"{backfill.max_running} at a time" if backfill.max_running else "all at once"
     return f"a backfill {state}: {backfill.started} of {runs_text(backfill.total)} started, {pace}"
+
+
+def interval_row(record: IntervalRecord) -> tuple[str, ...]:
+    """Return an interval for a table with `INTERVAL_COLUMNS`."""
+    params = " ".join(f"{name}={value}" for name, value in (record.params or {}).items())
+    times = due_text(record.start), due_text(record.due)
+    return (*times, record.state, params, str(record.id or ""), record.error)
+
+
+def interval_json(record: IntervalRecord) -> dict[str, Any]:
+    """Return an interval for JSON."""
+    return {
+        "start": record.start.isoformat(),
+        "due": record.due.isoformat(),
+        "state": record.state,
+        "params": record.params,
+        "id": record.id and str(record.id),
+        "error": record.error,
+    }

@@ -4,7 +4,7 @@ import click
 
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.schedule_acts import pause, remove, resume, undo
-from coord.cli.jobs.schedule_runs import backfill, run, runs
+from coord.cli.jobs.schedule_runs import backfill, intervals, run, runs
 from coord.cli.jobs.schedule_set import set_
 from coord.cli.jobs.schedule_store import with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -38,7 +38,7 @@ def schedule() -> None:
     """
 
 
-for _each in (set_, pause, resume, run, runs, backfill, remove, undo):
+for _each in (set_, pause, resume, run, runs, intervals, backfill, remove, undo):
     schedule.add_command(_each)
 
 

@@ -1,4 +1,4 @@
-"""The `coord schedule` commands run, runs and backfill."""
+"""The `coord schedule` commands run, runs, intervals and backfill."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -16,8 +16,11 @@ from coord.workers.schedules.schedule import BACKFILL_MAX
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.views.run_text import (
     COLUMNS,
+    INTERVAL_COLUMNS,
     backfill_text,
     due_lines,
+    interval_json,
+    interval_row,
     record_json,
     record_row,
     runs_text,
@@ -87,6 +90,33 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
             click.echo(f"{each.due.isoformat()} {each.state} {each.id}")
     if filling is not None:
         click.echo(backfill_text(filling), err=form is not Format.TABLE)
+
+
+@click.command(name="intervals")
+@click.argument("name")
+@click.option("--from", "first", metavar="DAY", help="First day or due time. Default: all known.")
+@click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
+@click.option("--holes", is_flag=True, help="Only failed and missing ones.")
+@write_out(Format.TABLE)
+@with_schedules
+async def intervals(
+    store: ScheduleStore, form: Format, name: str, first: str | None, last: str | None, holes: bool
+) -> None:
+    """List each interval of a schedule with the state of its last run, or as owed or missing.
+
+    \b
+    Example:
+        coord schedule intervals nightly --from 2026-11-01
+        coord schedule intervals nightly --holes -w json
+    """
+    found = await store.intervals(name, first, last, holes=holes)
+    if form is Format.JSON:
+        print_json({"name": name, "intervals": list(map(interval_json, found))})
+    elif form is Format.TABLE:
+        print_table(INTERVAL_COLUMNS, map(interval_row, found))
+    else:
+        for each in found:
+            click.echo(f"{each.start.isoformat()} {each.due.isoformat()} {each.state}")
 
 
 @click.command(name="backfill")

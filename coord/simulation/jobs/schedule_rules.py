@@ -15,7 +15,8 @@ from coord.simulation.recipes.key_history import Events
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.schedule import Cause, Firing, Schedule, ScheduleState, decode
+from coord.workers.schedules.owed import owed_dues
+from coord.workers.schedules.schedule import Cause, Firing, Overlap, Schedule, ScheduleState, decode
 from coord.workers.schedules.times import dues
 
 
@@ -101,7 +102,7 @@ def _balance(name: str, book: _Book) -> None:
     state = book.state
     expected: list[int] = []
     for (since, schedule), (until, _) in pairwise([*book.edits, (state.settled_unix_ms, None)]):
-        if schedule is not None and not schedule.paused:
+        if schedule is not None and (not schedule.paused or schedule.overlap is Overlap.QUEUE_ALL):
             expected += dues(schedule.rule, since, until)
     fired = [each.due_unix_ms for each in book.fired if each.cause in (Cause.DUE, Cause.BUFFERED)]
     if len(set(fired)) != len(fired):
@@ -110,7 +111,7 @@ def _balance(name: str, book: _Book) -> None:
         raise Violation(f"schedule {name}: fired {sorted(set(fired) - set(expected))}, never due")
     if len(book.fired) != state.firings:
         raise Violation(f"schedule {name}: {len(book.fired)} fired, {state.firings} counted")
-    buffered = 1 if state.buffered_unix_ms else 0
+    buffered = sum(1 for _ in owed_dues(state))
     decided = len(fired) + state.skipped + state.missed + buffered
     if decided != len(expected):
         raise Violation(f"schedule {name}: {decided} decided of {len(expected)} due: {state}")

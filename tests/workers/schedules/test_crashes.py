@@ -9,6 +9,7 @@ from coord.simulation.jobs.harness.faulty_client import Fault
 from coord.simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
+from coord.workers.schedules.owed import owed_dues
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 
 MINUTE_MS = 60_000
@@ -62,7 +63,7 @@ async def _check(world: ScheduleWorld) -> None:
     state = (await world.schedules.find("b")).state
     fired = [each.firing.due_unix_ms for each in await world.schedules.firings("b")]
     assert (len(fired), len(set(fired))) == (state.firings, state.firings)
-    buffered = 1 if state.buffered_unix_ms else 0
+    buffered = len(list(owed_dues(state)))
     assert state.firings + state.skipped + state.missed + buffered == len(FOUR_DUES)
 
 

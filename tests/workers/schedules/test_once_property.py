@@ -20,6 +20,7 @@ from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import settle
 from coord.workers.errors import DuplicateJob, NothingToUndo, UnknownSchedule
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.schedules.owed import owed_dues
 from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
 from coord.workers.schedules.times import dues, parse_time
 
@@ -67,7 +68,9 @@ class _Books:
         await self.note()
         expected: list[int] = []
         for (since, schedule), (until, _) in pairwise(self.settled):
-            if schedule is not None and not schedule.paused:
+            if schedule is not None and (
+                not schedule.paused or schedule.overlap is Overlap.QUEUE_ALL
+            ):
                 expected += dues(schedule.rule, since, until)
         jobs = await self.world.every_due("s")
         fired = [parse_time(due) for job, due in jobs.items() if job not in self.by_hand]
@@ -75,7 +78,7 @@ class _Books:
         assert len(set(fired)) == len(fired), "fired twice"
         assert set(fired) <= set(expected), "fired what was not due"
         state = (await self.world.schedules.find("s")).state
-        buffered = 1 if state.buffered_unix_ms else 0
+        buffered = len(list(owed_dues(state)))
         assert state.firings == len(jobs)
         assert len(fired) + state.skipped + state.missed + buffered == len(expected)
 

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.schedules.owed import owed_dues
 from coord.workers.schedules.plan import (
     AHEAD_MS_MAX,
     DUES_MAX,
@@ -158,7 +159,7 @@ def test_step_by_step_every_due_time_is_accounted_for_once(
         assert wake is not None
         assert wake > now
     settled = list(dues(schedule.rule, 0, state.settled_unix_ms))
-    buffered = 1 if state.buffered_unix_ms else 0
+    buffered = len(list(owed_dues(state)))
     assert len(fired) == len(set(fired))
     assert set(fired) <= set(settled)
     assert len(fired) + state.skipped + state.missed + buffered == len(settled)

@@ -182,8 +182,7 @@ def test_a_retried_pipeline_obeys_the_overlap_policy(kit: Kit, nightly: Nightly)
     kit.advance(days=1)
     assert nightly.states() == "8:running 9:done"
     nightly.approve()
-    kit.advance(days=1)
-    assert nightly.states() == "8:done 9:done 11:running"
+    assert nightly.states() == "8:done 9:done 10:running"  # it has waited for the retry
 
 
 @pytest.mark.parametrize("policy", [Overlap.SKIP, Overlap.ALLOW])

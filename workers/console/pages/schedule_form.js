@@ -17,6 +17,7 @@ const TYPES = {
 export const OVERLAP = {
   skip: "skip this time",
   queue: "run afterwards",
+  queue_all: "run every due time, in order",
   cancel_old: "cancel the previous run",
   allow: "run both",
 };

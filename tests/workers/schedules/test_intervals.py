@@ -1,0 +1,210 @@
+"""No run for the past costs a due time; a schedule can owe every interval; holes can be listed."""
+
+import logging
+from collections.abc import Iterator
+from datetime import date, datetime, timedelta
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.workers import App, Context, Flow, Kit, LifecycleEvent, NoRetry
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.owed import SPANS_MAX, owed_dues
+from coord.workers.schedules.plan import after_edit, plan
+from coord.workers.schedules.schedule import (
+    Backfill,
+    Cause,
+    Every,
+    Firing,
+    Overlap,
+    OwedSpan,
+    Schedule,
+    ScheduleState,
+    decode,
+    encode,
+)
+
+GOLDEN = Path(__file__).parents[2] / "golden"
+app = App()
+covered: list[tuple[datetime, datetime]] = []
+loaded: list[tuple[int, str]] = []
+broken: set[int] = set()
+events: list[LifecycleEvent] = []
+
+
+@app.job
+def slow(flow: Flow, minutes: int) -> None:
+    flow.sleep(minutes=minutes)
+
+    def note() -> None:
+        covered.append(flow.run.interval)
+
+    flow.step(note)
+
+
+@app.job
+def load(ctx: Context) -> None:
+    if ctx.run.day.day in broken:
+        raise NoRetry("no file")
+    loaded.append((ctx.run.day.day, ctx.run.params["region"]))
+
+
+@app.on_event("schedule.skipped")
+def alert(event: LifecycleEvent) -> None:
+    events.append(event)
+
+
+@pytest.fixture
+def kit() -> Iterator[Kit]:
+    for each in (covered, loaded, broken, events):
+        each.clear()
+    with Kit(app, check_flows=False) as kit:
+        yield kit
+
+
+def test_a_backfill_costs_no_due_time_and_the_schedule_catches_up(kit: Kit) -> None:
+    app.schedule("s", "@hourly", slow.call(40))
+    app.schedules.start_backfill("s", "2025-12-31T10:00", "2025-12-31T19:00")
+    kit.advance(hours=23, minutes=50)
+    assert [each.state for each in app.schedules.intervals("s", "2026-01-01T01:00")] == [
+        "done"
+    ] * 23
+    state = app.schedules.find("s").state
+    assert (state.skipped, state.buffered_unix_ms, state.delayed_unix_ms, events) == (0, 0, 0, [])
+
+
+def test_a_schedule_that_is_too_slow_anyway_skips_again_after_a_backfill(kit: Kit) -> None:
+    app.schedule("s", "@hourly", slow.call(100))
+    app.schedules.start_backfill("s", "2025-12-31T10:00", "2025-12-31T11:00")
+    kit.advance(hours=24)
+    state = app.schedules.find("s").state
+    assert (state.buffered_unix_ms, state.owed, len(events)) == (0, (), state.skipped)
+    holes = app.schedules.intervals("s", "2026-01-01T01:00", holes=True)
+    assert [each.due for each in holes] == [each.due for each in events] != []
+    assert events[0].cause == "due times: 1 skipped, as the previous run had not ended"
+
+
+def test_a_past_day_does_not_cost_tonight(kit: Kit) -> None:
+    app.schedule("s", "0 1 * * *", slow.call(40))
+    kit.advance(minutes=45)
+    app.schedules.run("s", due=date(2025, 12, 20))
+    kit.advance(hours=3)
+    assert [str(due.date()) for _, due in covered] == ["2025-12-20", "2026-01-01"]
+
+
+def test_every_interval_runs_in_order_across_pauses_and_edits(kit: Kit) -> None:
+    app.schedule("s", "@hourly", slow.call(150), overlap="queue_all")
+    kit.advance(hours=6, minutes=10)
+    app.schedules.pause("s")
+    kit.advance(hours=5)
+    assert {each.state for each in app.schedules.intervals("s")} == {"done", "owed"}
+    app.schedules.edit("s", cron="30 */4 * * *")
+    kit.advance(hours=5)
+    app.schedules.edit("s", cron="0 0 * * *")
+    app.schedules.resume("s")
+    kit.advance(days=3)
+    assert [due.strftime("%H:%M") for _, due in covered[9:14]] == [
+        *("10:00", "11:00", "12:30", "00:00", "00:00")
+    ]
+    assert all(earlier[1] == later[0] for earlier, later in pairwise(covered))
+    assert [(it.start, it.due) for it in app.schedules.intervals("s")] == covered
+    assert (app.schedules.intervals("s", holes=True), events) == ((), [])
+
+
+def test_what_is_owed_stays_small() -> None:
+    schedule = Schedule("s", Job("f"), Every(interval_ms=1_000), overlap=Overlap.QUEUE_ALL)
+    step = plan(schedule, ScheduleState(1_000), "running", None, 10**9)
+    assert step is not None
+    assert (step.state.buffered_unix_ms, step.state.missed) == (2_000, 0)
+    assert step.state.owed == (OwedSpan(schedule.rule, 2_000, 3_000, 10**9),)
+
+    def edit_often(old: Schedule, state: ScheduleState) -> None:
+        for number in range(1, SPANS_MAX + 2):
+            new = Schedule("s", Job("f"), Every(interval_ms=1_000 + number), overlap=Overlap.QUEUE_ALL)
+            old, state = new, after_edit(old, state, new, 10**9 + number * 5_000)
+
+    with pytest.raises(Refused, match="earlier rules still wait"):
+        edit_often(schedule, step.state)
+
+
+@pytest.mark.parametrize(("may_owe", "waiting"), [(True, [2_000, 3_000]), (False, [2_000])])
+def test_beside_older_workers_only_one_due_time_waits(may_owe: bool, waiting: list[int]) -> None:
+    schedule, state = (
+        Schedule("s", Job("f"), Every(interval_ms=1_000)),
+        ScheduleState(1_000, is_backfilling=True),
+    )
+    step = plan(schedule, state, "running", None, 3_000, may_owe=may_owe)
+    assert step is not None
+    assert (list(owed_dues(step.state)), step.state.skipped) == (waiting, 2 - len(waiting))
+
+
+def _fail_for_other_regions(kit: Kit) -> None:
+    app.schedule("s", "0 1 * * *", load.call(), params={"region": "eu"})
+    broken.update((1, 2, 3))
+    for day, params in ((1, {"region": "us"}), (2, {"region": "asia"}), (3, {})):
+        app.schedules.start_backfill("s", date(2025, 12, day), date(2025, 12, day), params=params)
+        kit.run()
+    broken.clear()
+
+
+def test_failed_days_are_repeated_with_their_parameters(kit: Kit) -> None:
+    _fail_for_other_regions(kit)
+    holes = app.schedules.intervals("s", last="2025-12-03", holes=True)
+    assert [(each.params, each.error) for each in holes[:1]] == [({"region": "us"}, "no file")]
+    app.schedules.run("s", due=date(2025, 12, 2))
+    app.schedules.start_backfill("s", date(2025, 12, 1), failed=True)
+    kit.run()
+    assert sorted(loaded) == [(1, "us"), (2, "asia"), (3, "eu")]
+
+
+def test_parameters_that_an_older_version_has_not_kept_are_not_guessed(kit: Kit) -> None:
+    _fail_for_other_regions(kit)
+    kv = kit.client.get("coord/schedule/fired/s/", prefix=True).kvs[0]
+    kit.client.txn(success=[ops.put(kv.key, kv.value.partition(b',"params"')[0] + b"}")])
+    with pytest.raises(Refused, match="give those it had, of region"):
+        app.schedules.start_backfill("s", date(2025, 12, 1), failed=True)
+    app.schedules.run("s", due=date(2025, 12, 1), params={"region": "us"})
+    kit.run()
+    assert loaded == [(1, "us")]
+
+
+def test_a_run_for_now_says_that_it_is_no_repair(
+    kit: Kit, caplog: pytest.LogCaptureFixture
+) -> None:
+    app.schedule("s", "0 1 * * *", load.call(), params={"region": "eu"})
+    broken.add(1)
+    kit.advance(timedelta(hours=9))
+    app.schedules.run("s")
+    assert "to repair that one, give --due 2026-01-01T01:00" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("line", "working_days", "warning"),
+    [
+        ("0 6 1 * *", True, "not moved to the next working day"),
+        ("0 0 8 ? * 2-6", False, "1 in Quartz"),
+        ("0 16 */2 * sat", False, "in Airflow one is enough"),
+        ("0 0 8 ? * MON#1", False, ""),
+        ("0 6 1 * *", False, ""),
+        ("0 6 * * 1-5", True, ""),
+    ],
+)
+def test_days_that_may_be_meant_otherwise_get_a_warning(
+    kit: Kit, caplog: pytest.LogCaptureFixture, line: str, working_days: bool, warning: str
+) -> None:
+    app.schedule("s", line, slow.call(1), working_days=working_days)
+    said = "".join(each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING)
+    assert (warning in said, bool(said)) == (True, bool(warning))
+
+
+def test_the_stored_forms_stay_readable() -> None:
+    state = ScheduleState(9, 3, owed=(OwedSpan(Every(interval_ms=3), 3, 6, 9),), delayed_unix_ms=2)
+    firing = Firing(3, Cause.RUN, 4, 0, {"region": "us"})
+    backfill = Backfill(1, 9, only=(3,), failed_params=(({"region": "us"}, (3,)),))
+    lines = (GOLDEN / "schedule-intervals-1.jsonl").read_bytes().splitlines()
+    assert [encode(state), encode(firing), encode(backfill)] == lines
+    assert (decode(lines[0], ScheduleState), decode(lines[1], Firing)) == (state, firing)
+    assert decode(lines[2], Backfill) == backfill
