@@ -262,6 +262,9 @@ class Gate:
     ) -> None: ...
     @property
     def condition(self) -> Condition: ...
+    @property
+    def knows_items(self) -> bool:
+        """Whether `claiming` has the IDs of named items, which `wait` and `passed` look up."""
     def claiming(self, claim: Claim) -> TxnOp:
         """Return a claim that prefers the items this gate waited for to those of `claim`."""
     def empty(self, source: bytes) -> Compare:

@@ -17,6 +17,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 from coord.recipes.errors import NotHolder, StaleClaim, session_lost
 from coord.recipes.gates.condition_tree import refuse_namesakes
+from coord.recipes.gates.gate import Gate as ConditionGate
 from coord.recipes.parts.claims import Claimer, Shape
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.idle import IdleLine
@@ -111,6 +112,8 @@ class Consumer:
         """
         if self._session.lost.is_set():
             raise session_lost(self._session)
+        if isinstance(self._gate, ConditionGate) and not self._gate.knows_items:
+            await self._gate.passed()
         while found := await self._claimer.try_claim(limit):
             if fit := await self._fit(found):
                 return fit
@@ -249,6 +252,9 @@ class Consumer:
         return tuple(self._claimed(kv) for kv in await self._claimer.recover())
 
     def _guards(self) -> tuple[Compare, ...]:
+        if isinstance(self._gate, ConditionGate) and not self._gate.knows_items:
+            # Others may have opened it. Until it is read, no claim could prefer the awaited item.
+            return (ops.exists(self._target), ops.missing(self._target))
         return () if self._gate is None else (self._gate.guard(),)
 
     def _claimed(self, kv: KeyValue) -> Claimed:

@@ -17,6 +17,8 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.facade.app": "App",
         "coord.workers.app.batch_function": "BadOutcomes",
+        "coord.workers.app.builder": "Output PipelineBuilder",
+        "coord.workers.commands": "command_job",
         "coord.workers.app.call": "Call Sending",
         "coord.workers.app.context": "Context NoRetry Retry Skip Snooze current_job",
         "coord.workers.app.handle": "AsyncJobHandle JobHandle JobResult",
@@ -29,13 +31,13 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.outbox.outbox": "Outbox Pending",
         "coord.workers.outbox.relay": "Relay",
         "coord.workers.app.json_form": "as_json",
-        "coord.workers.app.stages": "listed template",
+        "coord.workers.app.stages": "arrival_of listed template",
         "coord.workers.errors": (
             "AppNotFound BackfillInProgress BadArguments DuplicateJob JobFailed NoBackfill "
             "NotEnded NotKept NotReplayable NothingToRetry NothingToUndo PipelineEnded "
             "PipelineFailed PipelineRuns PipelineStillRunning ScheduleChanged SoftLimitExceeded "
             "StillFilling UnknownFunction UnknownGate UnknownJob UnknownPipeline UnknownSchedule "
-            "QuotaExceeded WorkerStopping"
+            "GateFailed QuotaExceeded WorkerStopping"
         ),
         "coord.workers.flows.async_flow": "AsyncFlow",
         "coord.workers.flows.errors": "Cancelled JournalNotEditable NotMendable StepFailed",
@@ -44,8 +46,8 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.replay.first": "OnSignal Winner",
         "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobExists JobThere PipelineDone QueueSize RunTime Signal "
-            "Size Time Waited"
+            "AllOf AnyOf Arrived Drained Ended JobExists JobThere NoneDead PipelineDone QueueSize "
+            "RunDone RunTime Signal Size Time Waited"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",

@@ -1,6 +1,8 @@
 """For type checkers; written by `make api` from the list in `__init__.py`."""
 
 from coord.workers.app.batch_function import BadOutcomes as BadOutcomes
+from coord.workers.app.builder import Output as Output
+from coord.workers.app.builder import PipelineBuilder as PipelineBuilder
 from coord.workers.app.call import Call as Call
 from coord.workers.app.call import Sending as Sending
 from coord.workers.app.context import Context as Context
@@ -17,6 +19,7 @@ from coord.workers.app.hooks import Hooks as Hooks
 from coord.workers.app.hooks import Loss as Loss
 from coord.workers.app.json_form import as_json as as_json
 from coord.workers.app.log_fields import JobLogFields as JobLogFields
+from coord.workers.app.stages import arrival_of as arrival_of
 from coord.workers.app.stages import listed as listed
 from coord.workers.app.stages import template as template
 from coord.workers.codecs.codec import Codec as Codec
@@ -26,10 +29,12 @@ from coord.workers.codecs.codec import Undecodable as Undecodable
 from coord.workers.codecs.compression import Compression as Compression
 from coord.workers.codecs.encryption import Encryption as Encryption
 from coord.workers.codecs.large_values import LargeValues as LargeValues
+from coord.workers.commands import command_job as command_job
 from coord.workers.errors import AppNotFound as AppNotFound
 from coord.workers.errors import BackfillInProgress as BackfillInProgress
 from coord.workers.errors import BadArguments as BadArguments
 from coord.workers.errors import DuplicateJob as DuplicateJob
+from coord.workers.errors import GateFailed as GateFailed
 from coord.workers.errors import JobFailed as JobFailed
 from coord.workers.errors import NoBackfill as NoBackfill
 from coord.workers.errors import NotEnded as NotEnded
@@ -65,12 +70,15 @@ from coord.workers.flows.store import FlowStore as FlowStore
 from coord.workers.flows.store import FlowView as FlowView
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Arrived as Arrived
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobExists as JobExists
 from coord.workers.gates.conditions import JobThere as JobThere
+from coord.workers.gates.conditions import NoneDead as NoneDead
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
+from coord.workers.gates.conditions import RunDone as RunDone
 from coord.workers.gates.conditions import RunTime as RunTime
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Size as Size

@@ -98,7 +98,7 @@ class GateStore:
     def list(self) -> builtins.list[tuple[Gate, GateState]]:
         """Return all gates and their states, by name."""
     def explain(self, name: str) -> GateExplanation:
-        """Return the state of a gate and what it waits for, in two round trips."""
+        """Return the state of a gate and what it waits for, with warnings."""
     def history(self, name: str) -> tuple[GateEvent, ...]:
         """Return the history of a gate, oldest event first."""
     def signal(self, name: str, signal: str, message: str = ..., by: str = ...) -> None:

@@ -52,6 +52,10 @@ class UnknownGate(Refused):
     """There is no gate of this name."""
 
 
+class GateFailed(Refused):
+    """A gate has not opened within its timeout, and stays shut until somebody decides."""
+
+
 class UnknownPipeline(Refused):
     """There is no pipeline with this id; it may have been deleted after its time."""
 

@@ -5,11 +5,13 @@ everything counts. A watch starts right after the revision that was read. It the
 nothing, and all who watch find the same revision.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.tasks import first_of
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.protocol.requests import RangeReply, Reply, TxnOp
 from coord.recipes.gates.conditions import Leaf, Met, Opened, Present, Signal, Size, Time
@@ -27,6 +29,11 @@ class Epoch:
     unix_ms: int
 
 
+def names_of(leaf: Present) -> bytes:
+    """Return the prefix under which an `IdQueue` has the ID of the item with this name."""
+    return f"{leaf.queue}name/{leaf.item}/".encode()
+
+
 def reads(leaf: Leaf, epoch: Epoch) -> tuple[TxnOp, ...]:
     """Return the reads that are needed to judge a condition."""
     match leaf:
@@ -36,7 +43,11 @@ def reads(leaf: Leaf, epoch: Epoch) -> tuple[TxnOp, ...]:
         case Present(queue, item):
             places = ("ready/", "done/", "dead/")
             keys = [ops.get(queue + place + item) for place in places]
-            return (*keys, ops.get(queue + "held/", prefix=True))
+            return (
+                *keys,
+                ops.get(queue + "held/", prefix=True),
+                ops.get(names_of(leaf), prefix=True, limit=1),
+            )
         case Signal(key):
             return (ops.get(key),)
         case Opened(gate):
@@ -83,14 +94,33 @@ async def until_met(
             now_unix_ms = timer.now_unix_ms()
             return Met(revision, now_unix_ms, "the clock", now_unix_ms)
         case Present(queue, item):
-            key = queue + "ready/" + item
+            by_id = partial(_first_put, client, (queue + "ready/" + item).encode(), revision)
+            by_name = partial(_first_put, client, names_of(leaf), revision, prefix=True)
+            return _met_by(leaf, await _sooner(by_id, by_name), timer.now_unix_ms())
         case Signal(key):
             pass
         case Opened(gate):
             key = gate + "/open"
-    async with client.watch(key, start_revision=revision + 1, no_delete=True) as watch:
-        first = (await next_batch(watch)).events[0]
-        return _met_by(leaf, first.kv, timer.now_unix_ms())
+    return _met_by(leaf, await _first_put(client, key.encode(), revision), timer.now_unix_ms())
+
+
+async def _first_put(
+    client: KeyStore, key: bytes, revision: int, *, prefix: bool = False
+) -> KeyValue:
+    async with client.watch(
+        key, prefix=prefix, start_revision=revision + 1, no_delete=True
+    ) as watch:
+        return (await next_batch(watch)).events[0].kv
+
+
+async def _sooner(*puts: Callable[[], Awaitable[KeyValue]]) -> KeyValue:
+    found: list[KeyValue] = []
+
+    async def note(put: Callable[[], Awaitable[KeyValue]]) -> None:
+        found.append(await put())
+
+    await first_of(*map(note, puts))
+    return found[0]
 
 
 async def _count_on(
@@ -131,7 +161,7 @@ def _net_changes(events: tuple[Event, ...], low: bytes) -> list[tuple[int, int, 
 
 
 def _is_item(leaf: Present, key: bytes) -> bool:
-    return key.endswith(f"/{leaf.item}".encode())
+    return key.endswith(f"/{leaf.item}".encode()) or key.startswith(names_of(leaf))
 
 
 def _met_by(leaf: Leaf, kv: KeyValue, now_unix_ms: int) -> Met:

@@ -36,7 +36,10 @@ class Size(msgspec.Struct, frozen=True, tag="size"):
 
 
 class Present(msgspec.Struct, frozen=True, tag="present"):
-    """An item is in the queue with this prefix, or was. It is claimed before the others."""
+    """An item is in the queue with this prefix, or was. It is claimed before the others.
+
+    `item` is its ID, or its name in an `IdQueue`, which can be awaited before the item exists.
+    """
 
     queue: str
     item: str

@@ -16,6 +16,7 @@ Keys: NAME/declared, NAME/met/PART, NAME/open.
 """
 
 import asyncio
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -27,7 +28,7 @@ from coord.errors import ErrorCode, MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, Txn, TxnOp
 from coord.recipes.errors import GateDiffers, NeverOpens, NotLeader
-from coord.recipes.gates.condition_reads import Epoch, judge, reads, until_met
+from coord.recipes.gates.condition_reads import Epoch, judge, names_of, reads, until_met
 from coord.recipes.gates.conditions import (
     Condition,
     Met,
@@ -43,6 +44,8 @@ from coord.recipes.gates.records import Declared, Explanation, GateReading, all_
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.line import folder_of
 from coord.recipes.parts.timer import Timer, WallTimer
+
+_ITEM_ID = re.compile(r"!?[0-9a-f]{20}")
 
 Guards = Callable[[], Sequence[Compare]]
 Opening = Met
@@ -118,17 +121,25 @@ class Gate:
         self._also = also
         self._leaves = leaves(condition)
         self._seen = 0
+        present = (leaf for leaf in self._leaves if isinstance(leaf, Present))
+        self._named = [leaf for leaf in present if not _ITEM_ID.fullmatch(leaf.item)]
+        self._ids: dict[Present, bytes] | None = None if self._named else {}
         self._name = folder_of(name)[:-1]
         self._declared = self._name + b"/declared"
         self._latch = self._name + b"/open"
         self._met = self._name + b"/met/"
+
+    @property
+    def knows_items(self) -> bool:
+        """Whether `claiming` has the IDs of named items, which `wait` and `passed` look up."""
+        return self._ids is not None
 
     def claiming(self, claim: Claim) -> TxnOp:
         """Return a claim that prefers the items this gate waited for to those of `claim`."""
         step: TxnOp = claim
         for leaf in reversed(self._leaves):
             if isinstance(leaf, Present) and claim.source == f"{leaf.queue}ready/".encode():
-                item = leaf.item.encode()
+                item = (self._ids or {}).get(leaf) or leaf.item.encode()
                 source, target = claim.source + item, claim.target + item
                 first = ops.claim(source, target, claim.lease)
                 step = Txn((ops.exists(source),), (first,), (step,))
@@ -169,10 +180,12 @@ class Gate:
     async def passed(self) -> bool:
         """Tell whether the gate is open. Open it if its condition is met. 1 or 2 round trips."""
         reading = await self._read()
-        if reading.latch is not None:
-            return True
-        due = reached(self.condition, reading.met)
-        return due is not None and bool(await self._open(due, reading))
+        if reading.latch is None:
+            if (due := reached(self.condition, reading.met)) is None:
+                return False
+            await self._open(due, reading)
+        await self._find_items()
+        return True
 
     async def wait(self) -> Opening:
         """Wait until the gate is open.
@@ -239,11 +252,25 @@ class Gate:
         while True:
             reading = await self._read()
             if reading.opening is not None and reading.latch_revision > revision:
+                await self._find_items()
                 return reading.opening, reading.latch_revision
             with UntilCompacted():
                 due = reached(self.condition, reading.met) or await self._follow(reading)
                 if due is not None:
-                    return await self._open(due, reading)
+                    opened = await self._open(due, reading)
+                    await self._find_items()
+                    return opened
+
+    async def _find_items(self) -> None:
+        """Look up the IDs of the items that an open gate has awaited by their names."""
+        if self._named:
+            lookups = [ops.get(names_of(leaf), prefix=True, limit=1) for leaf in self._named]
+            kvs = zip(
+                self._named,
+                map(only, (await self._client.txn(success=lookups)).replies),
+                strict=True,
+            )
+            self._ids = {leaf: kv.key.removeprefix(names_of(leaf)) for leaf, kv in kvs if kv}
 
     async def _read(self) -> GateReading:
         fixed: list[TxnOp] = [

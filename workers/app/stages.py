@@ -13,9 +13,11 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call as AppCall
+from coord.workers.app.call import unique_hash
 from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.codecs.chain import Codecs
+from coord.workers.gates.conditions import Arrived
 from coord.workers.jobs.headers import tags_apart
 from coord.workers.jobs.options import JobOptions, options_like
 from coord.workers.jobs.templates import named_early, without
@@ -50,6 +52,21 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     """
     call = stage_call(job.name, job.default_options, dict(args))
     return DeclaredCall.checking(call, partial(job.signature.check, args))
+
+
+def arrival_of(call: AppCall[Any]) -> Arrived:
+    """Return the condition that a job with the unique key of a call has arrived in its queue.
+
+    Raises:
+        Misuse: the call has no unique key, or one that each run has for itself.
+    """
+    queue, unique = call.options.queue, call.options.unique
+    if unique is None or unique.per_run:
+        detail = (
+            f"{call.name} has no unique key to wait for; Arrived(queue, function) takes any call"
+        )
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return Arrived(queue, call.name, unique_hash(call.name, queue, unique, call.args, call.codecs))
 
 
 def with_hooks(pipeline: Pipeline, hooks: Sequence[Hooks]) -> Pipeline:

@@ -6,6 +6,7 @@ Names are imported on first use.
 
 gate, conditions  what a gate is, and what it can wait for
 evaluation        evaluates a condition at one revision
+doubts            warnings about a condition that may never hold
 store             `GateStore`, for programs
 chore             the steward opens and closes the gates
 """
@@ -17,7 +18,8 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.errors": "UnknownGate",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained JobExists JobThere PipelineDone QueueSize Signal Time Waited"
+            "AllOf AnyOf Arrived Drained JobExists JobThere NoneDead PipelineDone QueueSize Signal "
+            "Time Waited"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",

@@ -3,9 +3,11 @@
 from coord.workers.errors import UnknownGate as UnknownGate
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Arrived as Arrived
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import JobExists as JobExists
 from coord.workers.gates.conditions import JobThere as JobThere
+from coord.workers.gates.conditions import NoneDead as NoneDead
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
 from coord.workers.gates.conditions import Signal as Signal

@@ -9,16 +9,19 @@ import asyncio
 
 import msgspec
 import structlog
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.client import ops
 from coord.client.tasks import first_of
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, TxnOp
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.interfaces import KeyStore, next_batch
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
+from coord.workers.gates.condition_reads import filling_read, is_job_of
+from coord.workers.gates.conditions import Arrived, duration_text, leaves, timeout_ms
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
 from coord.workers.gates.gate import Gate, GateEvent, GateKeys, GateState, decode, encode
 from coord.workers.gates.released import (
@@ -27,6 +30,11 @@ from coord.workers.gates.released import (
     nothing_arrived,
     pass_released,
 )
+from coord.workers.jobs.events import EventType, LifecycleEvent, emit
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import find
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import unchanged_since
 from coord.workers.steward.chore import Tenure
 
@@ -145,6 +153,8 @@ class Keeper:
         gate: the definition of this gate.
         set_revision: the revision of this definition.
         news: set by the owner when one of the gate's own keys has changed.
+        absent: the awaited functions of which its queue is known to have no job.
+        first: the ends of the keys of the awaited jobs that run first.
     """
 
     term: Tenure
@@ -153,6 +163,8 @@ class Keeper:
     gate: Gate
     set_revision: int
     news: asyncio.Event
+    absent: set[Arrived] = field(factory=set)
+    first: set[bytes] = field(factory=set)
 
     @property
     def _places(self) -> GateKeys:
@@ -169,7 +181,27 @@ class Keeper:
         follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
         if self.gate.rearm == "empty":
             follows += [self._follow_deaths(revision), pass_released(self.term, self.gate.queue)]
+        elif awaited := [leaf for leaf in leaves(self.gate.condition) if isinstance(leaf, Arrived)]:
+            passing = pass_released(self.term, self.gate.queue)
+            follows += [self._follow_awaited(awaited, revision), passing]
         await first_of(self._maintain(), *follows)
+
+    async def _follow_awaited(self, awaited: list[Arrived], revision: int) -> None:
+        """Look again when a job of an awaited function comes, or one that runs first moves."""
+        prefix = self.term.places.queue(self.gate.queue).prefix
+        async with self.term.client.watch(
+            prefix, prefix=True, start_revision=revision + 1
+        ) as watch:
+            while True:
+                for event in (await next_batch(watch)).events:
+                    come = {
+                        leaf
+                        for leaf in awaited
+                        if leaf in self.absent and is_job_of(leaf, event.kv)
+                    }
+                    self.absent.difference_update(come)
+                    if come or event.kv.key.rpartition(b"/")[2] in self.first:
+                        self.news.set()
 
     async def _follow_deaths(self, revision: int) -> None:
         """Look again when a job of any queue dies or is deleted: it may block an order key."""
@@ -202,21 +234,70 @@ class Keeper:
                     wake_unix_ms = recount_unix_ms
                 else:
                     reading = await self._update(kv, state, now_unix_ms)
-                    wake_unix_ms = reading.wake_unix_ms
+                    wakes = (reading.wake_unix_ms, self._fails_unix_ms(state))
+                    wake_unix_ms = min(
+                        (at for at in wakes if at and at > now_unix_ms), default=None
+                    )
                     pause_s = reading.ready // RECOUNT_JOBS_PER_S
                     recount_unix_ms = now_unix_ms + 1000 * pause_s if pause_s else 0
             await until_set(self.news, self.timer, wake_unix_ms)
 
     def _is_settled(self, state: GateState) -> bool:
         """Tell whether only a user can still change the state of the gate."""
-        return state.is_open and (state.by_hand or self.gate.rearm == "never")
+        return state.has_failed or (state.is_open and (state.by_hand or self.gate.rearm == "never"))
+
+    def _fails_unix_ms(self, state: GateState) -> int:
+        """Return when the timeout of a shut gate is over; 0 for never."""
+        return state.since_unix_ms + timeout_ms(self.gate.timeout) if self.gate.timeout else 0
 
     async def _update(self, kv: KeyValue, state: GateState, now_unix_ms: int) -> GateReading:
         """Read the condition, and open or close the gate if that is due."""
-        reading = await read_gate(self.term.client, self._places, self.gate, now_unix_ms, state)
-        if (after := await self._after(state, reading, now_unix_ms)) is not None:
+        reading = await read_gate(
+            self.term.client, self._places, self.gate, now_unix_ms, state, absent=self.absent
+        )
+        if self.gate.rearm == "empty" and await self._is_being_filled(reading):
+            return reading
+        if state.first or (reading.arrived and reading.verdict.holds):
+            after = await self._after_arrival(state, reading, now_unix_ms)
+        else:
+            after = await self._after(state, reading, now_unix_ms)
+        if after is None and 0 < self._fails_unix_ms(state) <= now_unix_ms:
+            missing = (
+                f"{state.first[0]} has succeeded" if state.first else reading.verdict.missing_text()
+            )
+            waited = duration_text(timeout_ms(self.gate.timeout))
+            by = (f"it has waited {waited} in vain until {missing}",)
+            after = GateState(False, now_unix_ms, by, openings=state.openings, has_failed=True)
+        if after is not None:
             await self._change(kv, after, reading)
         return reading
+
+    async def _is_being_filled(self, reading: GateReading) -> bool:
+        """Tell whether a stage had more jobs to come, which belong into the same batch."""
+        read = filling_read(self.term.places, self.gate.queue, reading.revision)
+        return only((await self.term.client.txn(success=[read])).replies[0]) is not None
+
+    async def _after_arrival(
+        self, state: GateState, reading: GateReading, now_unix_ms: int
+    ) -> GateState | None:
+        """Let awaited jobs pass alone, and open once they have succeeded; None for no change."""
+        client = self.term.client
+        site = Site(client, self.term.places, self.timer, ExpiryLeases(client, self.timer))
+        first = state.first or reading.arrived
+        self.first.update(JobId.parse(job).item.encode() for job in first)
+        found = [await find(site, JobId.parse(job)) for job in first]
+        states = {job.state for job in found if job is not None}
+        if gone := [name for name, job in zip(first, found, strict=True) if job is None]:
+            why = f"{gone[0]} was deleted or has kept no result, so its success is not known"
+            failed = GateState(False, now_unix_ms, (why,), openings=state.openings, has_failed=True)
+            return failed if state.first else None
+        if states & {State.CANCELLED, State.EXPIRED}:  # it waits for another one
+            return msgspec.structs.replace(state, first=(), by=()) if state.first else None
+        if not state.first:
+            return msgspec.structs.replace(state, first=first, by=reading.verdict.evidence())
+        if states == {State.DONE}:
+            return GateState(True, now_unix_ms, state.by, openings=state.openings + 1)
+        return None
 
     async def _after(
         self, state: GateState, reading: GateReading, now_unix_ms: int
@@ -260,7 +341,12 @@ class Keeper:
         spec = ops.modified(places.spec(gate.name), "==", self.set_revision)
         steps = changing(places, gate, after)
         guards = [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
-        if after.is_open:
+        if after.has_failed:
+            event = LifecycleEvent(
+                EventType.GATE_FAILED, gate.name, unix_ms=after.since_unix_ms, cause=after.by[0]
+            )
+            steps.append(emit(places.space, event))
+        elif after.is_open or after.first:
             guards += reading.guards
             if after.batch_revision:
                 signals = places.signals(gate.name)
@@ -279,7 +365,7 @@ class Keeper:
 
 def changing(places: GateKeys, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
     """Return the operations that change the state of a gate and its queue, and record the event."""
-    what = "opened" if after.is_open else "shut"
+    what = "opened" if after.is_open else "released first" if after.first else after.word
     steps: list[TxnOp] = [
         ops.put(places.state(gate.name), encode(after)),
         noting(places, gate.name, GateEvent(after.since_unix_ms, what, after.by, user)),

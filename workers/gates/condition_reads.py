@@ -11,27 +11,40 @@ from attrs import field, frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, Range, RangeReply, SortOrder, SortTarget, TxnOpReply
+from coord.protocol.requests import (
+    Compare,
+    Range,
+    RangeReply,
+    SortOrder,
+    SortTarget,
+    TxnOpReply,
+)
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import (
+    Arrived,
     Drained,
     JobExists,
     Leaf,
     LeafState,
+    NoneDead,
     PipelineDone,
     QueueSize,
+    RunDone,
     StoreLeaf,
     Waited,
     duration_text,
     time_text,
 )
+from coord.workers.gates.run_reads import RunHistory
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
+from coord.workers.jobs.run_info import RunInfo
 
 _UNFINISHED = ("ready", "parked", "running", "delayed or awaiting a retry")
+PAGE_JOBS = 512
 
 
 @frozen
@@ -44,6 +57,7 @@ class Observation:
         wake_unix_ms: when the clock alone changes one of them; None for never.
         impossible: those that cannot hold any more, whatever happens.
         guards: the conditions that the drained queues among them are still drained.
+        arrived: the jobs that make an `Arrived` among them hold.
     """
 
     states: Mapping[Leaf, LeafState]
@@ -51,6 +65,7 @@ class Observation:
     wake_unix_ms: int | None = None
     impossible: frozenset[Leaf] = field(factory=frozenset)
     guards: tuple[Compare, ...] = ()
+    arrived: tuple[str, ...] = ()
 
 
 async def observe(
@@ -59,8 +74,15 @@ async def observe(
     leaves: Iterable[StoreLeaf],
     now_unix_ms: int,
     beside: Sequence[Range] = (),
+    *,
+    run: RunInfo | None = None,
+    absent: set[Arrived] | None = None,
 ) -> tuple[Observation, Sequence[TxnOpReply]]:
     """Read leaves in one round trip, and one more for each `Waited` on a queue with jobs.
+
+    With the `run` that waits, the runs of other schedules take a few more. An `Arrived` without
+    a unique key reads its whole queue, unless it is in `absent`. It is put there if that finds
+    nothing; the caller takes it out when such a job is written.
 
     Returns:
         The leaves, and the replies to the reads `beside`, all at one revision.
@@ -69,7 +91,8 @@ async def observe(
     while True:
         reply = await client.txn(success=[*beside, *(op for own in reads.values() for op in own)])
         replies = iter(reply.replies[len(beside) :])
-        reader = _Reader(client, places, reply.revision, now_unix_ms)
+        reader = _Reader(client, places, reply.revision, now_unix_ms, run)
+        reader.absent = set() if absent is None else absent
         with UntilCompacted():
             states: dict[Leaf, LeafState] = {
                 leaf: await reader.state(leaf, [next(replies) for _ in own])
@@ -116,6 +139,19 @@ def counted_prefixes(places: KeyLayout, leaf: QueueSize | Waited | Drained) -> t
             return at.ready, at.parked
 
 
+def filling_prefix(places: KeyLayout) -> bytes:
+    """Return the prefix of the marks that a stage has put only some of its jobs into a queue."""
+    return places.groups + b"@filling/"
+
+
+def filling_read(places: KeyLayout, queue: str, revision: int = 0) -> Range:
+    """Return a read that finds such a mark for one queue."""
+    mark = queue.encode() + b"/"
+    return ops.get(
+        filling_prefix(places), prefix=True, limit=1, value_prefix=mark, revision=revision
+    )
+
+
 def job_keys(places: KeyLayout, job: JobId) -> list[bytes]:
     """Return the three keys where a job may wait, and the two where its ending may be."""
     at, item = places.queue(job.queue), job.item.encode()
@@ -131,7 +167,16 @@ def _reads(places: KeyLayout, leaf: StoreLeaf) -> list[Range]:
     match leaf:
         case QueueSize() | Drained():
             counted = counted_prefixes(places, leaf)
-            return [ops.get(prefix, prefix=True, count_only=True) for prefix in counted]
+            counts = [ops.get(prefix, prefix=True, count_only=True) for prefix in counted]
+            return (
+                [*counts, filling_read(places, leaf.queue)] if isinstance(leaf, Drained) else counts
+            )
+        case NoneDead(queue):
+            return [ops.get(places.queue(queue).dead, prefix=True, count_only=True)]
+        case Arrived(unique="") | RunDone():
+            return []
+        case Arrived(unique=unique):
+            return [ops.get(places.unique(unique), prefix=True, limit=1)]
         case Waited():
             return [_first_arrival(prefix) for prefix in counted_prefixes(places, leaf)]
         case JobExists(job, ended):
@@ -167,14 +212,23 @@ class _Outcome(msgspec.Struct, frozen=True):
 
     state: str = "unreadable"
     ended_unix_ms: int = 0
+    schedule: str = ""
 
 
 class _Reader:
     """Turns the replies of one revision into the states of leaves."""
 
     def __init__(
-        self, client: KeyStore, places: KeyLayout, revision: int, now_unix_ms: int
+        self,
+        client: KeyStore,
+        places: KeyLayout,
+        revision: int,
+        now_unix_ms: int,
+        run: RunInfo | None,
     ) -> None:
+        self.absent: set[Arrived] = set()
+        self._run = run
+        self._arrived: dict[str, None] = {}
         self._client = client
         self._places = places
         self._revision = revision
@@ -187,7 +241,9 @@ class _Reader:
         """Return the states with all that was found on the way."""
         wake = min((at for at in self._wakes_unix_ms if at > self._now_unix_ms), default=None)
         impossible = frozenset(self._impossible)
-        return Observation(states, self._revision, wake, impossible, tuple(self._guards))
+        return Observation(
+            states, self._revision, wake, impossible, tuple(self._guards), tuple(self._arrived)
+        )
 
     async def state(self, leaf: StoreLeaf, replies: Sequence[TxnOpReply]) -> LeafState:
         """Return the state of a leaf from the replies to its reads."""
@@ -198,13 +254,89 @@ class _Reader:
                 by = f"{parked} of them parked" if parked else ""
                 return LeafState(sum(counts), leaf.at_least, by=by)
             case Drained():
-                return self._drained(leaf, _counts(replies))
+                if only(replies[-1]) is not None:
+                    return LeafState(0, 1, by="a stage is still enqueuing its jobs")
+                return self._drained(leaf, _counts(replies[:-1]))
+            case NoneDead(queue):
+                if dead := sum(_counts(replies)):
+                    return LeafState(0, 1, by=f"{dead} dead")
+                self._guards.append(ops.missing(self._places.queue(queue).dead, prefix=True))
+                return LeafState(1, 1)
+            case Arrived():
+                return await self._arrival(leaf, replies)
+            case RunDone():
+                return await self._run_done(leaf)
             case Waited():
                 return await self._waited(leaf, [kv for kv in map(only, replies) if kv])
             case JobExists():
                 return LeafState(int(await self._is_there(leaf, replies)), 1)
             case PipelineDone():
-                return self._done(leaf, *map(only, replies))
+                kvs = list(map(only, replies))
+                return await self._done_in_time(leaf, kvs[0] or kvs[1]) or self._done(leaf, *kvs)
+
+    async def _arrival(self, leaf: Arrived, replies: Sequence[TxnOpReply]) -> LeafState:
+        if leaf.unique:
+            job = _id_of(holder) if (holder := only(replies[0])) else ""
+        elif leaf in self.absent:
+            job = ""
+        else:
+            self.absent.add(leaf)  # before the search, so that a job written meanwhile undoes it
+            job = "?"
+            try:
+                job = await self._job_of(leaf)
+            finally:
+                if job:  # also after an error
+                    self.absent.discard(leaf)
+        if not job.startswith(f"{leaf.queue}:"):
+            return LeafState(0, 1)
+        self._arrived[job] = None
+        return LeafState(1, 1, by=job)
+
+    async def _job_of(self, leaf: Arrived) -> str:
+        """Return a job of the function that has not ended; "" if there is none."""
+        revision = 0  # of the first page: later than any write that the caller has seen
+        for prefix in counted_prefixes(self._places, Drained(leaf.queue)):
+            start, end = prefix, ops.prefix_end(prefix)
+            while start:
+                read = ops.get(start, range_end=end, limit=PAGE_JOBS, revision=revision)
+                reply = await self._client.txn(success=[read])
+                (page,), revision = range_replies(reply), revision or reply.revision
+                for kv in (kv for kv in page.kvs if is_job_of(leaf, kv)):
+                    return f"{leaf.queue}:{_id_of(kv)}"
+                start = ops.key_after(page.kvs[-1].key) if page.more else b""
+        return ""
+
+    async def _run_done(self, leaf: RunDone) -> LeafState:
+        if self._run is None:
+            return LeafState(0, 1, by="this pipeline has no due time")
+        history = RunHistory(self._client, self._places, self._run)
+        if (other := await history.of_same_day(leaf.schedule)) is None:
+            return LeafState(0, 1, by=f"it has no run for {self._run}")
+        outcome = await history.outcome(other)
+        title, state = history.title(other), str(outcome.state)
+        if leaf.stage and (stages := await history.stage_states(other)) is not None:
+            if leaf.stage not in stages:
+                self._impossible.add(leaf)
+                return LeafState(0, 1, by=f"{title} has only the stages {', '.join(stages)}")
+            title, state = f"that stage of {title}", stages[leaf.stage]
+        if state in ("failed", "cancelled", "expired") and leaf.if_failed == "fail":
+            self._impossible.add(leaf)
+        error = f": {outcome.error}" if outcome.error and state != "done" else ""
+        return LeafState(int(state in ("done", "skipped")), 1, by=f"{title} is {state}{error}")
+
+    async def _done_in_time(self, leaf: PipelineDone, newest: KeyValue | None) -> LeafState | None:
+        """Return the state by due times, if both pipelines have schedules; otherwise None."""
+        if not (leaf.within_ms and newest and self._run and self._run.schedule):
+            return None
+        if is_pipeline_id(leaf.pipeline) or not (schedule := _outcome(newest).schedule):
+            return None
+        history = RunHistory(self._client, self._places, self._run)
+        if (other := await history.within(schedule, leaf.within_ms)) is None:
+            return LeafState(0, 1, by=f"it has no run for {self._run}")
+        outcome = await history.outcome(other)
+        holds = outcome.state == "done" if leaf.well else outcome.state != "running"
+        text = f"{history.title(other)}, {other.id}, is {outcome.state}"
+        return LeafState(int(holds), 1, outcome.ended_unix_ms if holds else 0, text)
 
     def _drained(self, leaf: Drained, counts: Sequence[int]) -> LeafState:
         left = [f"{count} {what}" for count, what in zip(counts, _UNFINISHED, strict=True) if count]
@@ -256,10 +388,7 @@ class _Reader:
             return LeafState(0, 1, by="there is no such pipeline, or it was deleted")
         if deleted is not None and (last := deleted.value.decode(errors="replace")) > _id_of(ended):
             return LeafState(0, 1, by=f"the last one, {last}, was deleted")
-        try:
-            outcome = msgspec.json.decode(ended.value, type=_Outcome)
-        except UNREADABLE:
-            outcome = _Outcome()
+        outcome = _outcome(ended)
         text, at_unix_ms = f"{_id_of(ended)} is {outcome.state}", outcome.ended_unix_ms
         is_stale = 0 < leaf.within_ms < self._now_unix_ms - at_unix_ms
         if is_stale or (leaf.well and outcome.state != "done"):
@@ -267,6 +396,12 @@ class _Reader:
         if leaf.within_ms:
             self._wakes_unix_ms.append(at_unix_ms + leaf.within_ms + 1)
         return LeafState(1, 1, at_unix_ms, text)
+
+
+def is_job_of(leaf: Arrived, kv: KeyValue) -> bool:
+    """Tell whether a key has a job of the awaited function."""
+    job = decode_job(kv.value)
+    return job is not None and job.name == leaf.function
 
 
 def waited_state(leaf: Waited, since_unix_ms: int | None, now_unix_ms: int) -> LeafState:
@@ -283,6 +418,13 @@ def waited_state(leaf: Waited, since_unix_ms: int | None, now_unix_ms: int) -> L
 def waiting_since_unix_ms(job: Job | None) -> int:
     """Return since when a job in line has been waiting; 0 for one that cannot be read."""
     return 0 if job is None else max(job.created_unix_ms, job.due_unix_ms)
+
+
+def _outcome(run: KeyValue) -> _Outcome:
+    try:
+        return msgspec.json.decode(run.value, type=_Outcome)
+    except UNREADABLE:
+        return _Outcome()
 
 
 def _id_of(kv: KeyValue) -> str:

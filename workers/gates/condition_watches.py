@@ -16,12 +16,20 @@ from coord.client import ops
 from coord.client.tasks import first_of
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
-from coord.workers.gates.condition_reads import counted_prefixes, job_keys, run_prefix
+from coord.workers.gates.condition_reads import (
+    counted_prefixes,
+    filling_prefix,
+    job_keys,
+    run_prefix,
+)
 from coord.workers.gates.conditions import (
+    Arrived,
     Drained,
     JobExists,
+    NoneDead,
     PipelineDone,
     QueueSize,
+    RunDone,
     StoreLeaf,
     Waited,
 )
@@ -58,7 +66,16 @@ def triggers(places: KeyLayout, leaf: StoreLeaf, *, ceasing: bool = False) -> li
         case QueueSize():
             return [Trigger(counted_prefixes(places, leaf), leaf.at_least)]
         case Drained():
-            return [Trigger(counted_prefixes(places, leaf), 1)]
+            filled = Trigger((filling_prefix(places),))
+            return [Trigger(counted_prefixes(places, leaf), 1), filled]
+        case NoneDead(queue):
+            return [Trigger((places.queue(queue).dead,), 1)]
+        case Arrived(unique=unique):
+            # The keeper of the gate follows the jobs of the queue itself.
+            return [Trigger((places.unique(unique),))] if unique else []
+        case RunDone(schedule, stage):
+            ends = [places.run_outcomes(schedule), *([places.live_pipelines] if stage else [])]
+            return [Trigger((prefix,)) for prefix in ends]
         case Waited():
             # While any job waits, the reader knows a time at which to read again.
             return [Trigger(counted_prefixes(places, leaf), 0 if ceasing else 1)]

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import msgspec
 
-from coord.aliases import ALIAS, AliasedMeta, Duration
+from coord.aliases import ALIAS, AliasedMeta, Duration, milliseconds, seconds
+from coord.durations import parse_ms
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
@@ -28,6 +29,10 @@ from coord.workers.jobs.relative_time import parse_relative, relative_text
 PARTS_MAX = 100  # leaves per condition
 _UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970
 QueuePlace = Literal["ready", "running", "held", "later", "parked", "dead", "done", "claimable"]
+if TYPE_CHECKING:
+    Timeout: TypeAlias = Duration | str
+else:
+    Timeout = float | str  # stored as seconds
 
 
 # --- conditions -----------------------------------------------------------------------------------
@@ -85,6 +90,45 @@ class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=
     queue: str
 
 
+class NoneDead(msgspec.Struct, frozen=True, tag="none_dead", forbid_unknown_fields=True):
+    """A queue has no dead job."""
+
+    queue: str
+
+
+class Arrived(
+    msgspec.Struct, frozen=True, tag="arrived", omit_defaults=True, forbid_unknown_fields=True
+):
+    """A certain job has arrived in the queue of a gate; the others wait until it has succeeded.
+
+    Attributes:
+        queue: the queue.
+        function: the name of its function.
+        unique: its unique key as stored, which then decides alone; see `arrival_of`.
+    """
+
+    queue: str
+    function: str = ""
+    unique: str = ""
+
+
+class RunDone(
+    msgspec.Struct, frozen=True, tag="run", omit_defaults=True, forbid_unknown_fields=True
+):
+    """The run of another schedule for the same day has succeeded.
+
+    Attributes:
+        schedule: its name. If it is due several times a day, the run counts whose interval contains
+            the due time of the waiting one.
+        stage: the only stage of its pipeline that must have succeeded or been skipped; "" for all.
+        if_failed: whether the stage waits for a repair of a run that has failed, or fails too.
+    """
+
+    schedule: str
+    stage: str = ""
+    if_failed: Literal["wait", "fail"] = "wait"
+
+
 class PipelineDone(
     msgspec.Struct, metaclass=AliasedMeta, frozen=True, tag="pipeline", forbid_unknown_fields=True
 ):
@@ -94,7 +138,9 @@ class PipelineDone(
         pipeline: its id, or a name. A name means the pipeline of that name that was started last,
             once none of that name is running.
         well: whether it must have succeeded.
-        within: it counts only for so long after its end; 0 for as long as it is stored.
+        within: it counts only for so long after its end; 0 for as long as it is stored. If both
+            pipelines have schedules, it counts back from the due time of the waiting one, and no
+            run of another due time stands in for one that has failed.
     """
 
     pipeline: str
@@ -167,13 +213,15 @@ class AllOf(Combination, frozen=True, tag="all", forbid_unknown_fields=True):
     of: tuple["Condition", ...]
 
 
-StoreLeaf: TypeAlias = QueueSize | Waited | Drained | JobExists | PipelineDone
-"""A leaf that means the same for every gate and stage, and is read from the store."""
+StoreLeaf: TypeAlias = (
+    QueueSize | Waited | Drained | NoneDead | Arrived | JobExists | PipelineDone | RunDone
+)
+"""A leaf that is read from the store; `Arrived` is only for gates, and `RunDone` for stages."""
 Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time | RunTime
 Condition: TypeAlias = Leaf | AnyOf | AllOf
 
 
-def condition_text(condition: Condition) -> str:
+def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for each kind
     """Return a condition as text."""
     match condition:
         case Ended(stage):
@@ -187,6 +235,14 @@ def condition_text(condition: Condition) -> str:
             return f"a job has waited {duration_text(for_ms)} in queue {queue}"
         case Drained(queue):
             return f"queue {queue} is drained"
+        case NoneDead(queue):
+            return f"no job of queue {queue} is dead"
+        case Arrived(queue, function, unique):
+            what = f"job {function}".strip() + (f" with the unique key {unique}" if unique else "")
+            return f"a {what} has arrived in queue {queue}"
+        case RunDone(schedule, stage):
+            part = f"stage {stage} of " if stage else ""
+            return f"{part}schedule {schedule} has succeeded for the same day"
         case PipelineDone(pipeline, well, within_ms):
             within = f" within the last {duration_text(within_ms)}" if within_ms else ""
             return f"pipeline {pipeline} has ended{' well' if well else ''}{within}"
@@ -213,6 +269,11 @@ def signal_names_of(condition: Condition | None) -> list[str]:
 def store_leaves(condition: Condition | None) -> list[StoreLeaf]:
     """Return the leaves that are read from the store, without duplicates; none for None."""
     return list(dict.fromkeys(leaf for leaf in leaves(condition) if isinstance(leaf, StoreLeaf)))
+
+
+def needs_repairs(condition: Condition | None) -> bool:
+    """Tell whether it has a leaf that workers without `Feature.REPAIRS` cannot read."""
+    return any(isinstance(leaf, NoneDead | Arrived | RunDone) for leaf in leaves(condition))
 
 
 def sufficient_leaves(condition: Condition | None) -> list[Leaf]:
@@ -312,7 +373,11 @@ def _check_leaf(what: str, leaf: Leaf) -> None:
             raise _wrong(what, f"for_ms {for_ms}; 1 to {TIME_MS_MAX}")
         case PipelineDone(within_ms=within_ms) if not 0 <= within_ms <= TIME_MS_MAX:
             raise _wrong(what, f"within_ms {within_ms}; 0 to {TIME_MS_MAX}")
-        case QueueSize() | Waited() | Drained():
+        case Arrived(function="", unique=""):
+            raise _wrong(what, "Arrived needs the function or the unique key of a job")
+        case RunDone(schedule):
+            check_name("schedule", schedule)
+        case QueueSize() | Waited() | Drained() | NoneDead() | Arrived():
             check_name("queue", leaf.queue)
         case PipelineDone(pipeline):
             check_name("pipeline", pipeline)
@@ -483,6 +548,19 @@ def time_state(time: Time, now_unix_ms: int) -> LeafState:
     if now_unix_ms < time.at_unix_ms:
         return LeafState(0, 1, by=f"now {time_text(now_unix_ms)}")
     return LeafState(1, 1, time.at_unix_ms)
+
+
+def as_seconds(owner: msgspec.Struct, name: str) -> None:
+    """Turn a field that was given as a `Timeout` into seconds."""
+    given = getattr(owner, name)
+    if isinstance(given, str) and (parsed_ms := parse_ms(given)) is not None:
+        given = parsed_ms / 1000
+    msgspec.structs.force_setattr(owner, name, seconds(name, given) or 0)
+
+
+def timeout_ms(timeout: Timeout) -> int:
+    """Return the timeout of a gate, stage or pipeline in milliseconds."""
+    return milliseconds("timeout", timeout)
 
 
 def duration_text(duration_ms: int) -> str:

@@ -12,10 +12,16 @@ from attrs import frozen
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
-from coord.workers.gates.condition_reads import observe, waited_state, waiting_since_unix_ms
+from coord.workers.gates.condition_reads import (
+    filling_prefix,
+    observe,
+    waited_state,
+    waiting_since_unix_ms,
+)
 from coord.workers.gates.condition_reads import queue_place as queue_place
 from coord.workers.gates.condition_watches import triggers
 from coord.workers.gates.conditions import (
+    Arrived,
     Evaluation,
     Leaf,
     LeafState,
@@ -23,8 +29,10 @@ from coord.workers.gates.conditions import (
     Signal,
     Time,
     Waited,
+    condition_text,
     decode_given,
     evaluate,
+    holds_if,
     leaves,
     map_leaves,
     next_time,
@@ -33,10 +41,12 @@ from coord.workers.gates.conditions import (
     store_leaves,
     time_state,
     time_text,
+    timeout_ms,
 )
+from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import Gate, GateKeys, GateState
 from coord.workers.gates.released import held_back
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId
 
 EXPLAINED_JOBS_MAX = 1_000  # waiting jobs that are read only to show an exact count
 
@@ -54,6 +64,8 @@ class GateReading:
         parked: number of the parked ones among them.
         wake_unix_ms: when the clock alone may change the verdict; None for never.
         guards: conditions for the transaction that opens the gate.
+        arrived: the awaited jobs that have arrived.
+        lost: why the condition can never hold any more; () if it can.
     """
 
     verdict: Evaluation
@@ -62,6 +74,8 @@ class GateReading:
     parked: int = 0
     wake_unix_ms: int | None = None
     guards: tuple[Compare, ...] = ()
+    arrived: tuple[str, ...] = ()
+    lost: tuple[str, ...] = ()
 
 
 async def read_gate(
@@ -72,16 +86,20 @@ async def read_gate(
     gate_state: GateState | None = None,
     *,
     exact_up_to: int = 0,
+    absent: set[Arrived] | None = None,
 ) -> GateReading:
     """Evaluate a gate's condition at one revision.
 
     With its state, a batch gate is not opened by jobs that it does not hold back. They are
     read only if the condition holds with them, or if at most `exact_up_to` jobs wait.
+    For `absent`, see `observe`.
     """
     gate = _as_evaluated(gate)
     while True:
         with UntilCompacted():
-            return await _read_gate(client, places, gate, now_unix_ms, gate_state, exact_up_to)
+            return await _read_gate(
+                client, places, gate, now_unix_ms, gate_state, exact_up_to, absent
+            )
 
 
 def _as_evaluated(gate: Gate) -> Gate:
@@ -102,12 +120,13 @@ async def _read_gate(
     now_unix_ms: int,
     gate_state: GateState | None,
     exact_up_to: int,
+    absent: set[Arrived] | None,
 ) -> GateReading:
     own = [QueueSize(gate.queue, 1, "claimable"), QueueSize(gate.queue, 1, "parked")]
     wanted = [*store_leaves(gate.condition), *(own if gate.queue else ())]
     names = signal_names_of(gate.condition)
     reads = [ops.get(places.signals(gate.name) + name.encode()) for name in names]
-    found, replies = await observe(client, places.space, wanted, now_unix_ms, reads)
+    found, replies = await observe(client, places.space, wanted, now_unix_ms, reads, absent=absent)
     states = dict(found.states)
     for name, kv in zip(names, map(only, replies), strict=True):
         states[Signal(name)] = signal_state(None if kv is None else decode_given(kv.value))
@@ -134,7 +153,18 @@ async def _read_gate(
             verdict = evaluate(gate.condition, batch.states(now_unix_ms, state))
             wakes += batch.wakes_unix_ms(now_unix_ms)
     wake_unix_ms = min((each for each in wakes if each is not None), default=None)
-    return GateReading(verdict, ready, found.revision, parked, wake_unix_ms, found.guards)
+    is_lost = not holds_if(gate.condition, lambda leaf: leaf not in found.impossible)
+    lost = (f"it waits until {condition_text(it)}, but {states[it].by}" for it in found.impossible)
+    return GateReading(
+        verdict,
+        ready,
+        found.revision,
+        parked,
+        wake_unix_ms,
+        found.guards,
+        found.arrived,
+        tuple(sorted(lost)) if is_lost else (),
+    )
 
 
 class _NextBatch:
@@ -189,7 +219,8 @@ def watched(places: GateKeys, gate: Gate) -> dict[bytes, bool]:
     The signals of the gate are not included.
     """
     own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
-    return {
+    filling = {filling_prefix(places.space): True} if own else {}
+    return filling | {
         prefix: True
         for leaf in (*store_leaves(_as_evaluated(gate).condition), *own)
         for trigger in triggers(places.space, leaf, ceasing=gate.rearm == "unmet")
@@ -210,6 +241,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
         ready: number of jobs that wait in its queue, ready or parked.
         others: what else keeps its queue closed.
         parked: number of the parked ones among the waiting jobs.
+        warnings: why it may never open, or may open by mistake.
     """
 
     gate: Gate
@@ -218,6 +250,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
     ready: int
     others: tuple[str, ...]
     parked: int = 0
+    warnings: tuple[str, ...] = ()
 
     @property
     def signals(self) -> tuple[str, ...]:
@@ -248,11 +281,19 @@ class GateExplanation(msgspec.Struct, frozen=True):
             yield "only parked jobs keep it open; new jobs pass until those have been claimed"
         for other in self.others:
             yield f"queue {self.gate.queue} is also closed by {other}"
+        yield from (f"warning: {each}" for each in self.warnings)
+        if self.gate.timeout and not (self.state.is_open or self.state.has_failed):
+            over_unix_ms = self.state.since_unix_ms + timeout_ms(self.gate.timeout)
+            yield f"it fails at {time_text(over_unix_ms)}"
         yield self._next_change()
         yield from self.verdict.lines(1)
 
     def _next_change(self) -> str:
         """Return what the condition, which follows, means for the present state."""
+        if self.state.has_failed:
+            return "`coord gate open` opens it, and `coord gate shut` lets it wait anew until"
+        if self.state.first:
+            return f"it opens when {', '.join(self.state.first)} has succeeded; it has waited until"
         if not self.state.is_open:
             return "it opens when"
         if self.gate.rearm == "never" or self.state.by_hand:
@@ -281,4 +322,17 @@ async def explain(
             for kv in reply.kvs
             if kv.key != own
         )
-    return GateExplanation(gate, state, reading.verdict, reading.ready, others, reading.parked)
+    warnings = [*reading.lost, *await doubts(client, places.space, gate.condition)]
+    for job in map(JobId.parse, state.first):
+        if (await client.get(places.space.queue(job.queue).dead + job.item.encode())).kvs:
+            warnings.append(f"{job} must succeed first, and is dead; see coord job show {job}")
+    is_settled = state.is_open and (state.by_hand or gate.rearm == "never")
+    return GateExplanation(
+        gate,
+        state,
+        reading.verdict,
+        reading.ready,
+        others,
+        reading.parked,
+        () if is_settled else tuple(warnings),
+    )

@@ -18,20 +18,25 @@ from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.gates.conditions import (
+    Arrived,
     Condition,
     Drained,
+    RunDone,
     Signal,
     StoreLeaf,
     Time,
+    Timeout,
+    as_seconds,
     check,
     leaves,
     refuse_seconds,
+    timeout_ms,
 )
-from coord.workers.jobs.checks import check_types
+from coord.workers.jobs.checks import TIME_MS_MAX, check_types, check_whole
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 
-ALLOWED = (*get_args(StoreLeaf), Signal, Time)
+ALLOWED = (*(each for each in get_args(StoreLeaf) if each is not RunDone), Signal, Time)
 NOTE_CHARS_MAX = 1000
 V = TypeVar("V")
 
@@ -51,6 +56,7 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             closed, such as retries, wait for the next batch. Otherwise they pass.
         admit_late: with "empty", jobs that arrive while the gate is open join the batch, and its
             signals last until it closes. Otherwise they wait for the next batch.
+        timeout: with "never", the gate fails if it has been shut for so long; 0 for no limit.
     """
 
     name: str
@@ -60,6 +66,10 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     note: str = ""
     hold_returned: bool = False
     admit_late: bool = False
+    timeout: Timeout = 0
+
+    def __post_init__(self) -> None:
+        as_seconds(self, "timeout")
 
 
 class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -73,6 +83,9 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
         openings: how often it has opened.
         batch_revision: the jobs that were in line at this revision are released, and no others,
             whether the gate is open or not. 0 if an open gate lets every job pass.
+        first: the jobs that it has waited for, which pass alone; it opens once they have succeeded.
+        has_failed: whether its timeout is over, or an awaited job has vanished. It then stays shut
+            until a user opens it, or lets it wait anew by closing or redefining it.
     """
 
     is_open: bool
@@ -81,6 +94,8 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
     by_hand: bool = False
     openings: int = 0
     batch_revision: int = 0
+    first: tuple[str, ...] = ()
+    has_failed: bool = False
 
     @property
     def is_open_to_all(self) -> bool:
@@ -90,11 +105,11 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def word(self) -> str:
         """The state as a word."""
-        return "open" if self.is_open else "shut"
+        return "open" if self.is_open else "failed" if self.has_failed else "shut"
 
 
 class GateEvent(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An event in the history of a gate: "set", "signal", "opened", "shut".
+    """An event in the history of a gate: "set", "signal", "opened", "shut", "failed".
 
     `user` is the user who caused it; "" if it was none or is unknown.
     """
@@ -132,6 +147,14 @@ def check_gate(gate: Gate) -> None:
     if gate.admit_late and gate.rearm != "empty":
         detail = f"{what}: admit_late needs rearm 'empty'; other gates admit every job while open"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
+    check_whole(f"{what}: timeout, in ms", timeout_ms(gate.timeout), 0, TIME_MS_MAX)
+    if gate.timeout and gate.rearm != "never":
+        detail = f"{what}: timeout needs rearm 'never'; Waited limits the wait of a batch"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    for leaf in leaves(gate.condition):
+        if isinstance(leaf, Arrived) and (leaf.queue, gate.rearm) != (gate.queue, "never"):
+            detail = f"{what}: Arrived needs a gate of queue {leaf.queue}, with rearm 'never'"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
     if len(gate.note) > NOTE_CHARS_MAX:
         detail = f"{what}: a note of {len(gate.note)} characters; {NOTE_CHARS_MAX} are allowed"
         raise error_from(ErrorCode.INVALID_OPTION, detail)

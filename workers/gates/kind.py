@@ -1,5 +1,7 @@
 """Writes the definition of a gate, also for a source; see `coord.workers.reconcile`."""
 
+import logging
+
 import msgspec
 
 from coord.client import ops
@@ -8,7 +10,8 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.chore import forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
-from coord.workers.gates.conditions import leaves, signal_names_of
+from coord.workers.gates.conditions import leaves, needs_repairs, signal_names_of
+from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
@@ -19,10 +22,13 @@ from coord.workers.gates.gate import (
     encode,
 )
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Kind
 from coord.workers.reconcile.merge import Fields
+
+log = logging.getLogger("coord.workers")
 
 
 class GateKind(Kind[Gate]):
@@ -72,6 +78,11 @@ class GateKind(Kind[Gate]):
             ]
         else:
             await check_pipelines_exist(self._client, places.space, leaves(new.condition))
+            if new.timeout or needs_repairs(new.condition):
+                what = "a gate with a timeout, Arrived or NoneDead"
+                await Features(self._client, places.space).require(Feature.REPAIRS, what)
+            for doubt in await doubts(self._client, places.space, new.condition):
+                log.warning("gate %s: %s", name, doubt)
             steps += await self._defining(old, decode(kv.value, GateState) if kv else None, new, by)
         unchanged = ops.modified(places.state(name), "==", kv.mod_revision if kv else 0)
         return Move((unchanged,), tuple(steps))
@@ -106,6 +117,7 @@ class GateKind(Kind[Gate]):
             if (old.queue, old.rearm) == (gate.queue, gate.rearm):
                 released = state.batch_revision if self._keep is not False or old == gate else 0
             is_kept = self._keeps(old, state, gate) and old.condition == gate.condition
+            is_kept = is_kept and not (state.has_failed and old.timeout != gate.timeout)
             if is_kept and released == state.batch_revision:
                 return state
         return GateState(False, now_unix_ms, openings=state.openings, batch_revision=released)

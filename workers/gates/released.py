@@ -19,7 +19,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
 from coord.workers.jobs.functions import RELEASED
-from coord.workers.jobs.job import PRIORITY_MAX, Job, decode_job, enqueued_revision
+from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.order import dead_heads, order_limit
@@ -47,20 +47,24 @@ class Release:
     Attributes:
         batch_revision: those that are in line since this revision, or longer.
         returned: whether those that were claimed before do.
+        first: the ends of the keys of single jobs that do.
     """
 
     batch_revision: int = 0
     returned: bool = False
+    first: tuple[bytes, ...] = ()
 
     @classmethod
     def of(cls, gate: Gate, state: GateState) -> "Release":
         """Return what a gate has released."""
         if gate.rearm != "empty":
-            return cls()
+            return cls(first=tuple(b"/" + JobId.parse(job).item.encode() for job in state.first))
         return cls(state.batch_revision, not gate.hold_returned and state.openings > 0)
 
     def covers(self, kv: KeyValue, job: Job) -> bool:
         """Tell whether a job in line with the key `kv` passes."""
+        if self.first:
+            return kv.key.endswith(self.first)
         return self.covers_returned(kv, job) or in_line_since(kv, job) <= self.batch_revision
 
     def covers_returned(self, kv: KeyValue, job: Job) -> bool:

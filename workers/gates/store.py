@@ -19,7 +19,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.errors import UnknownGate
+from coord.workers.errors import GateFailed, UnknownGate
 from coord.workers.gates.chore import changing, forgetting, noting
 from coord.workers.gates.conditions import (
     SignalRecord,
@@ -116,7 +116,7 @@ class GateStore:
         return found
 
     async def explain(self, name: str) -> GateExplanation:
-        """Return the state of a gate and what it waits for, in two round trips.
+        """Return the state of a gate and what it waits for, with warnings.
 
         Raises:
             UnknownGate: there is no such gate.
@@ -216,6 +216,7 @@ class GateStore:
 
         Raises:
             TimeoutError: the gate is still closed.
+            GateFailed: the gate's own timeout is over.
             UnknownGate: there is no such gate, or it was deleted.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
@@ -237,6 +238,8 @@ class GateStore:
             found = await self._find_surely(name)
             if found.state.is_open:
                 return found.state
+            if found.state.has_failed:
+                raise GateFailed(f"gate {name} has failed: {'; '.join(found.state.by)}")
             with UntilCompacted():
                 # From the read on: the last change of the state may have been compacted long ago.
                 opened = await self._opened_after(key, found.revision)
@@ -244,15 +247,15 @@ class GateStore:
                     return opened
 
     async def _opened_after(self, key: bytes, revision: int) -> GateState | None:
-        """Return the state of a gate once it is open; None if it was deleted first."""
+        """Return the state of a gate once it is open; None if it is deleted or fails first."""
         async with self._client.watch(key, start_revision=revision + 1) as watch:
             while True:
                 for event in (await next_batch(watch)).events:
                     if event.kind is EventKind.DELETE:
                         return None
                     state = decode(event.kv.value, GateState)
-                    if state is not None and state.is_open:
-                        return state
+                    if state is not None and (state.is_open or state.has_failed):
+                        return state if state.is_open else None
 
     async def _move(self, name: str, by: str, *, is_open: bool) -> None:
         user = await user_of(self._client)

@@ -20,6 +20,8 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield from _schedule(each, now_unix_ms)
     for change in health.conflicts:
         yield warning(f"{change.kind} {change.name}", f"{conflict_text(change)}; see coord diff")
+    for gate, why in health.gates:
+        yield warning(f"gate {gate}", f"{why}; see coord gate show {gate}")
     for pipeline, run in health.failed[:PIPELINES_NAMED]:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
         text = f"{run.title} has failed{where}; see coord pipeline show {pipeline}"

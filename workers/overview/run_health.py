@@ -1,14 +1,17 @@
 """Reads what has gone wrong with schedules and pipelines, for doctor, console and metrics."""
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
 
 from attrs import frozen
 
 from coord.errors import Misuse
 from coord.recipes.mirror import read_all
 from coord.workers.app.catalog import Catalog
-from coord.workers.errors import UnknownPipeline
+from coord.workers.errors import UnknownGate, UnknownPipeline
+from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
@@ -32,6 +35,8 @@ from coord.workers.steward.bulk_reads import read_keys
 
 STALLED_MS = DAY_MS  # without a stage that begins or ends
 PIPELINES_MAX = 200  # per read
+GATES_MAX = 50  # read of the shut ones
+PIPELINES_MAX = 200  # read of the failed ones, and of the oldest living ones
 
 
 @frozen
@@ -67,19 +72,39 @@ class RunHealth:
         failed: failed pipelines by id, newest first, unless their due time has since succeeded.
         stalled: living pipelines that have not advanced for STALLED_MS, and wait for no time.
         conflicts: schedules, gates and limits in which a change of the source has met an edit.
+        gates: the names of gates that have failed or may never open, each with a reason.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
     failed: tuple[tuple[str, Run], ...] = ()
     stalled: tuple[tuple[str, Run], ...] = ()
     conflicts: tuple[Change, ...] = ()
+    gates: tuple[tuple[str, str], ...] = ()
 
 
 async def read_run_health(site: Site) -> RunHealth:
     """Return the health of schedules and pipelines."""
     jobs = JobStore(site.client, site.places, site.timer)
     conflicts = await ManifestStore(jobs, Catalog()).conflicts()
-    return RunHealth(await _schedules(site), await _failed(site), await _stalled(site), conflicts)
+    return RunHealth(
+        await _schedules(site),
+        await _failed(site),
+        await _stalled(site),
+        conflicts,
+        await _stuck_gates(site),
+    )
+
+
+async def _stuck_gates(site: Site) -> tuple[tuple[str, str], ...]:
+    gates, found = GateStore(site.client, site.places, site.timer), list[tuple[str, str]]()
+    with if_permitted():
+        for gate, state in [each for each in await gates.list() if not each[1].is_open][:GATES_MAX]:
+            if state.has_failed:
+                found += ((gate.name, f"it has failed: {why}") for why in state.by)
+                continue
+            with suppress(UnknownGate):  # deleted meanwhile
+                found += ((gate.name, why) for why in (await gates.explain(gate.name)).warnings)
+    return tuple(found)
 
 
 def advanced_unix_ms(run: Run) -> int:

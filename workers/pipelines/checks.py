@@ -9,20 +9,29 @@ from typing import get_args
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.gates.condition_tree import refuse_namesakes
-from coord.workers.gates.conditions import PARTS_MAX, Ended, Leaf, PipelineDone, Size, leaves
+from coord.workers.gates.conditions import (
+    PARTS_MAX,
+    Arrived,
+    Ended,
+    Leaf,
+    PipelineDone,
+    Size,
+    leaves,
+    timeout_ms,
+)
 from coord.workers.gates.conditions import check as check_condition
 from coord.workers.jobs.checks import TIME_MS_MAX, check_job, check_types, check_whole
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import skips_dead
 from coord.workers.jobs.templates import without
-from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage, timeout_ms
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 
 STAGES_MAX = 200  # all are in one value, which every step rewrites
 JOBS_MAX = 100_000  # jobs listed in the pipeline
 JOB_BYTES_MAX = 512 * 1024  # several are enqueued in one transaction
 JOB_NAME_CHARS_MAX = 200
-ALLOWED = get_args(Leaf)
+ALLOWED = tuple(each for each in get_args(Leaf) if each is not Arrived)
 
 
 def check(pipeline: Pipeline) -> None:

@@ -234,7 +234,7 @@ async def explain(
         *(count_stage(site, pipeline, name, brief=brief) for name in names)
     )
     counts = dict(zip(names, counted, strict=True))
-    facts = await _facts(site, PipelineKeys(site.places), pipeline, spec, counts)
+    facts = await _facts(site, PipelineKeys(site.places), pipeline, spec, counts, run)
     is_open = any(each.open for each in counted)
     living = await knowing_workers(site.client, site.places) if is_open else []
     stages = []
@@ -297,11 +297,18 @@ async def _blocked(site: Site, pipeline: str, stage: str) -> tuple[str, ...]:
 
 
 async def _facts(
-    site: Site, places: PipelineKeys, pipeline: str, spec: Pipeline, counts: Mapping[str, Counts]
+    site: Site,
+    places: PipelineKeys,
+    pipeline: str,
+    spec: Pipeline,
+    counts: Mapping[str, Counts],
+    run: Run,
 ) -> _CountedFacts:
     reads = [ops.get(places.signal(pipeline, name)) for name in spec.signal_names]
     now_unix_ms = site.timer.now_unix_ms()
-    found, replies = await observe(site.client, site.places, spec.store_leaves, now_unix_ms, reads)
+    found, replies = await observe(
+        site.client, site.places, spec.store_leaves, now_unix_ms, reads, run=run.info
+    )
     given = {}
     for name, answer in zip(spec.signal_names, replies, strict=True):
         kv = only(answer)

@@ -16,6 +16,7 @@
     pipeline/deleted/NAME          the id of a deleted one, while older ones of its name are kept
     pipeline/forget/MS/ID          when to delete all its data
     pipeline/once/KEY/ID           the pipeline that was started with this key
+    group/@filling/ID/STAGE/QUEUE  the stage has put only some of its jobs there  value: QUEUE/
     pipeline/draft/ID              being written, under its writer's lease
 
 Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
@@ -23,6 +24,7 @@ Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
 
 from attrs import frozen
 
+from coord.workers.gates.condition_reads import filling_prefix
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
 from coord.workers.jobs.names import PIPELINE_GROUPS
@@ -82,6 +84,10 @@ class PipelineKeys:
     def stops_of(self, pipeline: str) -> bytes:
         """Return the prefix of these notices for one pipeline."""
         return self.stops + pipeline.encode() + b"/"
+
+    def filling(self, pipeline: str, stage: str = "") -> bytes:
+        """Return the prefix of the queues that a pipeline, or one stage, is still filling."""
+        return filling_prefix(self.space) + f"{pipeline}/{stage}{'/' * bool(stage)}".encode()
 
     def spec(self, pipeline: str) -> bytes:
         """Return the key of one spec."""

@@ -37,6 +37,7 @@ from coord.workers.gates.conditions import (
     signal_state,
     store_leaves,
     time_state,
+    timeout_ms,
 )
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
@@ -48,7 +49,7 @@ from coord.workers.pipelines.run import (
     StageRun,
     StageState,
 )
-from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen, timeout_ms
+from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
 from coord.workers.pipelines.stops import failure_cause
 from coord.workers.pipelines.tally import Tally
 

@@ -227,12 +227,14 @@ class Batch:
         steps: the operations that enqueue the jobs.
         compare: the conditions for them.
         queues: the queues assumed to have no limit; see `KeyLayout.queue(Q).limit`.
+        filled: all queues of these jobs.
     """
 
     stage: StageRun
     steps: tuple[TxnOp, ...]
     compare: tuple[Compare, ...]
     queues: tuple[str, ...]
+    filled: tuple[str, ...] = ()
 
 
 async def next_batch(
@@ -299,6 +301,7 @@ class _Filling:
     steps: list[TxnOp] = field(factory=list)
     compare: dict[Compare, None] = field(factory=dict)
     queues: dict[str, None] = field(factory=dict)
+    filled: dict[str, None] = field(factory=dict)
 
     def add(self, call: JobTemplate, queue_limited: bool) -> bool:
         """Add a job; return False if it does not fit."""
@@ -316,11 +319,12 @@ class _Filling:
         size_bytes = sum(len(op.value) for op in move.ops if type(op) is Put)
         # The first job is always taken, or a large one would stop its stage for ever.
         if self.jobs and (
-            len(self.steps) + len(move.ops) > OPS_MAX
+            len(self.steps) + len(self.filled) + len(move.ops) > OPS_MAX
             or self.values_bytes + size_bytes > VALUES_BYTES_MAX
         ):
             return False
         self.jobs += 1
+        self.filled[call.queue] = None
         self.values_bytes += size_bytes
         self.steps += move.ops
         self.compare.update(dict.fromkeys(move.compare))
@@ -335,7 +339,9 @@ class _Filling:
         stage = msgspec.structs.replace(
             at, state=state, cursor=cursor, released=at.released + self.jobs, since_unix_ms=since
         )
-        return Batch(stage, tuple(self.steps), tuple(self.compare), tuple(self.queues))
+        return Batch(
+            stage, tuple(self.steps), tuple(self.compare), tuple(self.queues), tuple(self.filled)
+        )
 
 
 def limit_reads(places: KeyLayout, queues: tuple[str, ...]) -> list[TxnOp]:

@@ -7,20 +7,23 @@ can add jobs to any stage that `feeds` names.
 """
 
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import astuple
 
-from coord.aliases import ALIAS, AliasedMeta, Duration, milliseconds, seconds
-from coord.durations import parse_ms
+from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.workers.gates.conditions import (
     Condition,
     Ended,
+    RunDone,
     RunTime,
     Size,
     StoreLeaf,
+    Timeout,
+    as_seconds,
     leaves,
+    needs_repairs,
     signal_names_of,
     store_leaves,
 )
@@ -32,10 +35,6 @@ from coord.workers.jobs.templates import limit_names
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "always"]
-if TYPE_CHECKING:
-    Timeout: TypeAlias = Duration | str
-else:
-    Timeout = float | str  # stored as seconds
 
 
 class JobTemplate(
@@ -238,7 +237,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     removes: tuple[str, ...] | None = None
 
     def __post_init__(self) -> None:
-        _as_seconds(self, "gate_timeout")
+        as_seconds(self, "gate_timeout")
         source: Any = self.for_each or self.collect
         calls: object = self.jobs if source is None else (getattr(source, "call", None),)
         for call in calls if isinstance(calls, tuple | list) else ():
@@ -317,7 +316,7 @@ class Pipeline(
         keep: Duration = ALIAS
 
     def __post_init__(self) -> None:
-        _as_seconds(self, "timeout")
+        as_seconds(self, "timeout")
 
     def stage(self, name: str) -> Stage:
         """Return the stage with this name, which must exist."""
@@ -333,29 +332,23 @@ class Pipeline(
     def needs_repairs(self) -> bool:
         """Whether it has a field that workers without `Feature.REPAIRS` cannot read."""
         return bool(self.timeout or not self.fail_fast) or any(
-            at.inputs or at.skip_if != "any" or at.gate_timeout or at.removes is not None
+            at.inputs
+            or at.skip_if != "any"
+            or at.gate_timeout
+            or at.removes is not None
+            or needs_repairs(at.gate)
             for at in self.stages
         )
 
     @property
     def has_run_times(self) -> bool:
-        """Whether a gate counts from the due time of the run."""
-        return any(isinstance(leaf, RunTime) for at in self.stages for leaf in leaves(at.gate))
+        """Whether a gate depends on the due time of the run."""
+        return any(
+            isinstance(leaf, RunTime | RunDone) for at in self.stages for leaf in leaves(at.gate)
+        )
 
     @property
     def signal_names(self) -> list[str]:
         """The signals that its gates wait for, without duplicates."""
         found = (name for stage in self.stages for name in signal_names_of(stage.gate))
         return list(dict.fromkeys(found))
-
-
-def timeout_ms(timeout: Timeout) -> int:
-    """Return the timeout of a stage or pipeline in milliseconds."""
-    return milliseconds("timeout", timeout)
-
-
-def _as_seconds(owner: msgspec.Struct, name: str) -> None:
-    given = getattr(owner, name)
-    if isinstance(given, str) and (parsed_ms := parse_ms(given)) is not None:
-        given = parsed_ms / 1000
-    msgspec.structs.force_setattr(owner, name, seconds(name, given) or 0)

@@ -60,7 +60,7 @@ class StageGates:
         self._watches.follow(pipeline, wanted)
         known = self._since.get(pipeline, {})
         since = self._since[pipeline] = {at.name: known.get(at.name, revision) for at in stages}
-        found, _ = await observe(self._client, self._places, leaves, now_unix_ms)
+        found, _ = await observe(self._client, self._places, leaves, now_unix_ms, run=run.info)
         observed = {}
         for stage in stages:
             # Workers empty a queue while it fills, so a size may have been there only for a moment.

@@ -5,6 +5,7 @@ lease, so that nothing remains if the starting program dies. The last transactio
 from the lease and makes the pipeline live.
 """
 
+import logging
 from collections.abc import Iterator, Mapping
 from datetime import UTC, date, datetime, time
 from functools import partial
@@ -18,26 +19,31 @@ from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.workers.gates.condition_reads import check_pipelines_exist
-from coord.workers.gates.conditions import refuse_seconds, with_fixed_times
+from coord.workers.gates.conditions import refuse_seconds, time_text, timeout_ms, with_fixed_times
+from coord.workers.gates.doubts import doubts
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.errors import QuotaExceeded
 from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.quota_usage import refuse_if_full
 from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.keys import PipelineKeys
-from coord.workers.pipelines.run import Calls, Run, StageRun, encode, encode_run
-from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage, timeout_ms
+from coord.workers.pipelines.run import Calls, Run, StageRun, decode_run, encode, encode_run
+from coord.workers.pipelines.spec import KEEP_MS_DEFAULT, CheckedCall, JobTemplate, Pipeline, Stage
 
 SPEC_BYTES_MAX = 256 * 1024  # a larger pipeline has its listed jobs in pages
 PAGE_BYTES = 64 * 1024
 DRAFT_TTL_MS = 30_000
 PAGES_MAX = 1000  # one transaction detaches all of them from the lease
 _ROOM_BYTES = 64 * 1024  # for the rest of the transaction
+
+log = logging.getLogger("coord.workers")
 
 
 async def start(
@@ -56,7 +62,8 @@ async def start(
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
     elif pipeline.has_run_times:
-        detail = f"pipeline {pipeline.name!r} waits for a RunTime: give a due time, or schedule it"
+        detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: give a due time, or "
+        detail += "schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     places = PipelineKeys(site.places)
     try:
@@ -74,8 +81,35 @@ async def start(
         return await _start_large(site, places, pipeline, run, session)
 
 
+async def _existing(site: Site, places: PipelineKeys, answer: object) -> str:
+    """Return the pipeline that was started earlier with the same key.
+
+    A key that is still used long after the end is meant to last, so its caller is told its term.
+    """
+    assert isinstance(answer, RangeReply), answer
+    if (found := only(answer)) is None:
+        raise Unavailable("writing it took too long; nothing was started")
+    made = found.key.rpartition(b"/")[2].decode()
+    with if_permitted():
+        kv = only(await site.client.get(places.end(made)))
+        run = decode_run(kv.value) if kv else None
+        if (
+            run
+            and run.keep_ms <= KEEP_MS_DEFAULT
+            and run.ended_unix_ms + DAY_MS // 2 < site.timer.now_unix_ms()
+        ):
+            log.warning(
+                "pipeline %s: once=%r is forgotten at %s, and then starts it again; "
+                "give it a longer `keep` if the key is used for longer",
+                run.name,
+                run.once,
+                time_text(run.ended_unix_ms + run.keep_ms),
+            )
+    return made
+
+
 async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -> None:
-    """Refuse a valid pipeline that would not work in this space.
+    """Refuse a valid pipeline that would not work in this space, and warn of doubtful gates.
 
     Raises:
         Refused: a worker of an older version is running, which could not read the pipeline.
@@ -85,10 +119,16 @@ async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -
     for stage in pipeline.stages:
         refuse_seconds(f"stage {stage.name!r}", stage.gate)
     if pipeline.needs_repairs:
-        what = "a pipeline with fail_fast=False, a timeout, inputs, skip_if or removes"
+        what = (
+            "a pipeline with fail_fast=False, a timeout, inputs, skip_if, removes or new conditions"
+        )
         await Features(client, places).require(Feature.REPAIRS, what)
     if leaves := pipeline.store_leaves:
         await check_pipelines_exist(client, places, leaves)
+    own = {call.queue for stage in pipeline.stages for call in stage.calls}
+    for stage in pipeline.stages:
+        for doubt in await doubts(client, places, stage.gate, own) if stage.gate else ():
+            log.warning("pipeline %s, stage %s: %s", pipeline.name, stage.name, doubt)
 
 
 def unscheduled_run(
@@ -163,7 +203,7 @@ async def _start_small(site: Site, places: PipelineKeys, spec: bytes, run: Run) 
     made = reply.replies[0]
     if isinstance(made, PutReply):
         return made.key.removeprefix(places.specs).decode()
-    return _existing(made)
+    return await _existing(site, places, made)
 
 
 async def _start_large(
@@ -203,7 +243,7 @@ async def _start_large(
     if reply.succeeded:
         return made
     if run.once:
-        return _existing(reply.replies[0])
+        return await _existing(site, places, reply.replies[0])
     raise Unavailable("writing it took too long; nothing was started", ErrorCode.TIMED_OUT)
 
 
@@ -228,12 +268,3 @@ def _untaken(places: PipelineKeys, run: Run) -> list[Compare]:
 
 def _taken(places: PipelineKeys, run: Run) -> list[TxnOp]:
     return [ops.get(places.once(run.once), prefix=True, limit=1)] if run.once else []
-
-
-def _existing(answer: object) -> str:
-    """Return the pipeline that was started earlier with the same key."""
-    assert isinstance(answer, RangeReply), answer
-    found = only(answer)
-    if found is None:
-        raise Unavailable("writing it took too long; nothing was started")
-    return found.key.rpartition(b"/")[2].decode()

@@ -6,7 +6,7 @@ stewards act at once, or a step is sent twice, only one of them takes effect.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 import structlog
@@ -20,6 +20,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.jobs.cancellation import cancelled
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
+from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import record_outcome
@@ -169,18 +170,31 @@ class Stepper:
             except Misuse as error:
                 await self._fail(at, after, name, str(error))
                 return
-            if not await self._send(at, after.with_stage(name, batch.stage), batch):
+            if not await self._send(at, after.with_stage(name, batch.stage), name, batch):
                 return
 
-    async def _send(self, at: _At, after: Run, batch: Batch) -> bool:
+    async def _send(self, at: _At, after: Run, stage: str, batch: Batch) -> bool:
         """Send a batch; return whether it failed because of a limit that is known now."""
         reads = limit_reads(self._site.places, batch.queues)
-        found = await self._commit(at, after, batch.steps, batch.compare, reads)
+        steps = batch.steps
+        if batch.stage.state is StageState.OPEN:
+            steps += await self._filling(at, stage, batch.filled)
+        found = await self._commit(at, after, steps, batch.compare, reads)
         limited = {queue for queue, limit in zip(batch.queues, found, strict=False) if limit.kvs}
         self._limited |= limited
         return bool(limited)
 
+    async def _filling(self, at: _At, stage: str, queues: Iterable[str]) -> tuple[TxnOp, ...]:
+        """Return the marks by which conditions wait for the rest of a stage's jobs."""
+        if not await all_know(self._site.client, self._site.places, Feature.REPAIRS):
+            return ()  # a steward of an older version would never delete them
+        prefix = self._places.filling(at.id, stage)
+        return tuple(ops.put(prefix + queue.encode(), queue + "/") for queue in queues)
+
     async def _revive(self, at: _At, stage: str, jobs: list[str]) -> None:
+        queues = sorted({JobId.parse(job).queue for job in jobs})[:JOBS_AT_ONCE]
+        if len(jobs) > 1 and (marks := await self._filling(at, stage, queues)):
+            await self._site.client.txn(self._guards(at), marks)
         try:
             await StageJobs(self._term, self._site, at.id, stage, self._children).put_back(jobs)
         except JobsGone as error:
@@ -237,9 +251,15 @@ class Stepper:
         known = failed_stages(at.id, at.run)
         stops = [] if after.state in RUN_ENDED else failed_stages(at.id, after)
         notices = [stop.notice(self._places) for stop in stops if stop not in known]
+        filled = [
+            ops.delete(self._places.filling(at.id, name), prefix=True)
+            for name, each in at.run.stages.items()
+            if each.state is StageState.OPEN
+            if after.stages[name].state is not StageState.OPEN or after.state in RUN_ENDED
+        ]
         reply = await self._site.client.txn(
             [*self._guards(at), *ended, *drained, *compare],
-            [*noting(self._places, at.id, after), *notices, *steps],
+            [*noting(self._places, at.id, after), *notices, *filled, *steps],
             otherwise,
         )
         if reply.succeeded:

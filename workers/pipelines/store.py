@@ -396,7 +396,9 @@ class PipelineStore:
         if run.info is not None:
             return start.fix_times(definition, run.info.due_unix_ms, run.info.zone)
         if definition.has_run_times:
-            raise Refused("the definition waits for a RunTime, and this run has no due time")
+            raise Refused(
+                "the definition waits for a RunTime or RunDone, and this run has no due time"
+            )
         return definition
 
     async def _warn_of_unique_keys(self, pipeline: str, ended: KeyValue, after: Run) -> None:

@@ -29,4 +29,5 @@ def explanation_json(found: GateExplanation) -> dict[str, Any]:
         "ready": found.ready,
         "parked": found.parked,
         "shut_by_others": list(found.others),
+        "warnings": list(found.warnings),
     }

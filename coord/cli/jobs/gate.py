@@ -58,6 +58,7 @@ def gate() -> None:
     is_flag=True,
     help="With --rearm empty: jobs that arrive while the gate is open join the batch.",
 )
+@click.option("--timeout", "timeout_ms", type=SECONDS, help="Fail if it is shut for so long: 2h.")
 @click.option("--note", default="", help="A comment.")
 @click.option("--by", default="", help="Name to record.")
 @condition_options
@@ -69,6 +70,7 @@ async def set_(
     rearm: Literal["never", "empty", "unmet"],
     hold_returned: bool,
     admit_late: bool,
+    timeout_ms: int | None,
     note: str,
     by: str,
     **condition: Any,
@@ -95,6 +97,7 @@ async def set_(
             note=note,
             hold_returned=hold_returned,
             admit_late=admit_late,
+            timeout=(timeout_ms or 0) / 1000,
         ),
         by,
     )

@@ -11,9 +11,11 @@ from coord.cli.jobs.moments import moment
 from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
+    Arrived,
     Condition,
     Drained,
     JobExists,
+    NoneDead,
     PipelineDone,
     QueuePlace,
     QueueSize,
@@ -47,6 +49,15 @@ def condition_options(command: Callable[..., Any]) -> Callable[..., Any]:
             ),
             click.option(
                 "--drained", multiple=True, metavar="QUEUE", help="All jobs of QUEUE have ended."
+            ),
+            click.option(
+                "--none-dead", multiple=True, metavar="QUEUE", help="No job of QUEUE is dead."
+            ),
+            click.option(
+                "--arrived",
+                multiple=True,
+                metavar="QUEUE=FUNCTION",
+                help="A job of FUNCTION is in QUEUE. It runs first, and must succeed.",
             ),
             click.option(
                 "--pipeline-done",
@@ -96,6 +107,8 @@ def condition_of(
     drained: Sequence[str] = (),
     pipeline_done: Sequence[str] = (),
     pipeline_ended: Sequence[str] = (),
+    none_dead: Sequence[str] = (),
+    arrived: Sequence[str] = (),
 ) -> Condition:
     """Return the condition for these options.
 
@@ -104,6 +117,7 @@ def condition_of(
         Misuse: the JSON is invalid.
     """
     parts: list[Condition] = [*map(_size, sizes), *map(_waited, waited), *map(Drained, drained)]
+    parts += [*map(NoneDead, none_dead), *map(_arrived, arrived)]
     parts += [_pipeline(text, well=True) for text in pipeline_done]
     parts += [_pipeline(text, well=False) for text in pipeline_ended]
     parts += [JobExists(job) for job in there]
@@ -129,6 +143,13 @@ def _waited(text: str) -> Waited:
     if not has_time:
         raise click.BadParameter(f"{text!r} is not QUEUE=SECONDS", param_hint="--waited")
     return Waited(queue, SECONDS.convert(seconds, None, None))
+
+
+def _arrived(text: str) -> Arrived:
+    queue, _, function = text.partition("=")
+    if not function:
+        raise click.BadParameter(f"{text!r} is not QUEUE=FUNCTION", param_hint="--arrived")
+    return Arrived(queue, function)
 
 
 def _pipeline(text: str, *, well: bool) -> PipelineDone:

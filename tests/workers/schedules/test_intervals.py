@@ -123,7 +123,9 @@ def test_what_is_owed_stays_small() -> None:
 
     def edit_often(old: Schedule, state: ScheduleState) -> None:
         for number in range(1, SPANS_MAX + 2):
-            new = Schedule("s", Job("f"), Every(interval_ms=1_000 + number), overlap=Overlap.QUEUE_ALL)
+            new = Schedule(
+                "s", Job("f"), Every(interval_ms=1_000 + number), overlap=Overlap.QUEUE_ALL
+            )
             old, state = new, after_edit(old, state, new, 10**9 + number * 5_000)
 
     with pytest.raises(Refused, match="earlier rules still wait"):

@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from functools import partial
+from typing import Protocol
 
 from coord.simulation.cluster.loop_process import LoopProcess
 from coord.simulation.jobs.combinations.application import Application
@@ -11,6 +13,7 @@ from coord.simulation.jobs.combinations.plan import Blow, Fault
 from coord.simulation.jobs.combinations.record import Life, Record
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.jobs.workers import FixedPaceWorker
+from coord.workers.facade.app import App
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
@@ -19,15 +22,24 @@ from coord.workers.worker.shutdown import Urgency
 _URGENCIES = (Urgency.DRAIN, Urgency.STOP, Urgency.STOP, Urgency.NOW)
 
 
+class Release(Protocol):
+    """What a worker runs; see `Application`."""
+
+    app: App
+    busy_until_ms: float
+
+
 class _Machine:
     """One worker with its process, link and application."""
 
-    def __init__(self, record: Record, number: int, *, is_old: bool) -> None:
+    def __init__(
+        self, record: Record, number: int, release: Callable[..., Release], *, is_old: bool
+    ) -> None:
         name, seat = f"w{number}.{len(record.lives)}", record.plan.seats[number]
         luck, timer = record.schedule.stream(name), LoopTimer()
         self.process = LoopProcess(name, record.schedule)
         self.client = LinkedClient(record.cluster, record.schedule, self.process, luck)
-        self.application = Application(record, self.process, self.client, is_old=is_old)
+        self.application = release(record, self.process, self.client, is_old=is_old)
         self.worker: FixedPaceWorker | None = None
         self._urgency = Urgency.NONE
         app = self.application.app
@@ -58,7 +70,8 @@ class _Machine:
 class Fleet:
     """Starts a worker on each seat, and a successor for each one that a fault ends."""
 
-    def __init__(self, record: Record) -> None:
+    def __init__(self, record: Record, release: Callable[..., Release] = Application) -> None:
+        self._release = release
         self._record = record
         self._luck = record.schedule.stream("faults")
         self._all: list[_Machine] = []
@@ -88,7 +101,9 @@ class Fleet:
                 closing.callback(each.process.kill)
 
     def _start(self, number: int) -> None:
-        self._seated[number] = _Machine(self._record, number, is_old=self._is_old[number])
+        self._seated[number] = _Machine(
+            self._record, number, self._release, is_old=self._is_old[number]
+        )
         self._all.append(self._seated[number])
 
     def _strike(self, fault: Fault) -> None:

@@ -1,0 +1,146 @@
+"""An incremental load and a report on it, under outages, runs for the past, failures and edits.
+
+What was covered is taken from the jobs as they run, not from the history that the product keeps.
+"""
+
+import asyncio
+from contextlib import suppress
+from datetime import timedelta
+from itertools import pairwise
+from random import Random
+
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.nights import ATTEMPTS
+from coord.simulation.jobs.combinations.record import Record
+from coord.workers.app.context import Context, NoRetry
+from coord.workers.errors import NotEnded
+from coord.workers.facade.app import App
+from coord.workers.gates.conditions import PipelineDone, RunDone
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.schedules.schedule import Every, Overlap, Schedule
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.times import iso
+
+_EVERY_MS = 600
+_LOAD_MS = 300
+_BUSY_MS = 2_400  # for so long, loads fail and the user meddles
+_PATIENCE_MS = 30_000
+
+
+class Intervals:
+    """The two schedules of a seed, what their jobs have done, and the user who repairs them."""
+
+    def __init__(self, record: Record) -> None:
+        self._record = record
+        self._luck = luck = Random(f"{record.plan.seed}/intervals")
+        # Without outages and edits, a load that is faster than its schedule must not skip either.
+        self._is_edited = luck.random() < 0.5
+        may_skip = not (record.plan.faults or self._is_edited)
+        self._overlap = (
+            luck.choice((Overlap.SKIP, Overlap.QUEUE)) if may_skip else Overlap.QUEUE_ALL
+        )
+        self._is_broken = True
+        self._started: dict[int, RunInfo] = {}
+        self._loaded: list[RunInfo] = []
+        self._reported: set[int] = set()
+        self._too_early: list[str] = []
+
+    def __str__(self) -> str:
+        return f"overlap of the load: {self._overlap.value}; edited: {self._is_edited}"
+
+    def declare(self, app: App) -> None:
+        """Declare the job functions in the application of one worker."""
+
+        @app.job(name="load")
+        async def load(ctx: Context) -> None:
+            run = self._started[ctx.run.number] = ctx.run
+            await asyncio.sleep(_LOAD_MS / 1000)
+            if self._is_broken and Random(f"{self._record.plan.seed}/{run.number}").random() < 0.3:
+                raise NoRetry("no file")
+            self._loaded.append(run)
+
+        @app.job(name="report")
+        async def report(ctx: Context) -> None:
+            due = ctx.run.due_unix_ms
+            if not any(run.previous_unix_ms < due <= run.due_unix_ms for run in self._loaded):
+                self._too_early.append(f"the report of {ctx.run} has run before its load")
+            self._reported.add(due)
+
+    async def live(self, store: ScheduleStore) -> None:
+        """Let the schedules run, repair them, and check that the time is covered.
+
+        Raises:
+            Violation: it is not.
+        """
+        began = store.timer.now_unix_ms()
+        await self._set_up(store)
+        await store.start_backfill(
+            "load", iso(began - 3 * _EVERY_MS), iso(began - 1), params={"region": "us"}
+        )
+        for _ in range(4):
+            await asyncio.sleep(self._luck.uniform(0, _BUSY_MS / 2) / 1000)
+            await self._meddle(store, began)
+        self._is_broken, ended = False, store.timer.now_unix_ms()
+        await store.pause("report")
+        await store.resume("load")
+        while not await self._is_repaired(store, ended):
+            if self._too_early or store.timer.now_unix_ms() > ended + _PATIENCE_MS:
+                raise Violation(f"{self._too_early or await store.intervals('load')}")
+            await asyncio.sleep(_EVERY_MS / 1000)
+        self._check(began)
+
+    async def _set_up(self, store: ScheduleStore) -> None:
+        by_time = PipelineDone("load", within=timedelta(milliseconds=_EVERY_MS // 2))
+        gate = RunDone("load") if self._is_edited or self._luck.random() < 0.3 else by_time
+        rule = Every(interval_ms=_EVERY_MS)
+        for name, settings in (
+            ("load", {"overlap": self._overlap, "params": {"region": "eu"}}),
+            ("report", {"overlap": Overlap.ALLOW}),
+        ):
+            jobs = (JobTemplate(name, attempts_max=ATTEMPTS),)
+            pipeline = Pipeline(name, (Stage(name, jobs, gate=gate if name == "report" else None),))
+            await store.set(Schedule.of_pipeline(name, pipeline, rule, **settings))
+
+    async def _meddle(self, store: ScheduleStore, began_unix_ms: int) -> None:
+        way, counts = self._luck.random(), self._record.counts
+        if self._is_edited and way < 0.4:
+            await store.edit("load", every_ms=self._luck.choice((500, 700, 1_100)))
+            counts["intervals: edits"] += 1
+        elif self._is_edited and way < 0.7:
+            await (store.pause if way < 0.6 else store.resume)("load")
+        elif not self._is_edited:
+            with suppress(NotEnded):
+                await store.run("load", due=iso((began_unix_ms // _EVERY_MS - 5) * _EVERY_MS))
+                counts["intervals: runs for a past due time"] += 1
+
+    async def _is_repaired(self, store: ScheduleStore, until_unix_ms: int) -> bool:
+        """Ask for what has failed, but never for what is missing; tell whether all is done."""
+        if await store.get_backfill("load") is not None:
+            return False
+        states = {each.state for each in await store.intervals("load", last=iso(until_unix_ms))}
+        failed = [each for each in await store.intervals("load") if each.state == "failed"]
+        if failed:
+            dues = await store.start_backfill("load", iso(failed[0].due_unix_ms), failed=True)
+            self._record.counts["intervals: repaired"] += len(dues)
+        reports = {each.state for each in await store.runs("report")}
+        return not failed and states <= {"done", "missing"} and reports <= {"done"}
+
+    def _check(self, began_unix_ms: int) -> None:
+        runs = [self._started[number] for number in sorted(self._started)]
+        regular = [run for run in runs if run.cause in ("due", "buffered")]
+        self._record.counts["intervals: covered"] += len(regular)
+        self._record.counts["intervals: owed first"] += sum(run.cause == "buffered" for run in runs)
+        for problem in self._too_early:
+            raise Violation(problem)
+        if regular and regular[0].previous_unix_ms > began_unix_ms + _EVERY_MS // 10:
+            raise Violation(f"the intervals begin only with {regular[0]!r}")
+        for earlier, later in pairwise(regular):
+            if earlier.due_unix_ms != later.previous_unix_ms:
+                raise Violation(f"the intervals do not join: {earlier!r} and {later!r}")
+        loaded = {
+            (run.previous_unix_ms, run.due_unix_ms, run.params["region"]) for run in self._loaded
+        }
+        for run in runs[:-1]:  # the last may still be under way
+            if (run.previous_unix_ms, run.due_unix_ms, run.params["region"]) not in loaded:
+                raise Violation(f"{run!r} has failed, and was never made up for")

@@ -1,0 +1,211 @@
+"""A random pipeline through which data flows: one good night, and one that fails and is repaired.
+
+Each result is a hash of all that its job was given and has found, so any difference upstream shows.
+"""
+
+import asyncio
+import zlib
+from collections import Counter, defaultdict
+from random import Random
+from typing import Any
+
+from msgspec.structs import replace
+
+from coord.errors import Refused
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.record import Record
+from coord.workers.app.context import Context, NoRetry, Skip
+from coord.workers.facade.app import App
+from coord.workers.flows.async_flow import AsyncFlow
+from coord.workers.jobs.job import Backoff
+from coord.workers.pipelines.run import RunState
+from coord.workers.pipelines.spec import ForEach, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.store import PipelineStore
+
+ATTEMPTS = 20  # more than lost workers can use up
+_ROWS = 4
+_RETRIES_MAX = 12
+
+
+def _digest(*parts: object) -> int:
+    return zlib.crc32(repr(parts).encode())
+
+
+class Nights:
+    """The pipeline of a seed, the world in which its jobs act, and the user who repairs it."""
+
+    def __init__(self, record: Record, bad_night_ms: int) -> None:
+        self._record = record
+        self._bad_night_ms = bad_night_ms
+        self._luck = Random(f"{record.plan.seed}/nights")
+        self._pipeline = _draw_pipeline(self._luck)
+        self._broken: set[str] = set()
+        self._files: set[str] = set()
+        self._charges: defaultdict[str, list[str]] = defaultdict(list)
+        self._may_charge_again = False
+
+    def __str__(self) -> str:
+        return "\n".join(map(repr, (self._pipeline.fail_fast, *self._pipeline.stages)))
+
+    def declare(self, app: App) -> None:
+        """Declare the job functions in the application of one worker."""
+
+        @app.job(name="count", max_attempts=ATTEMPTS)
+        async def count(
+            ctx: Context, label: str, given: list[int] | None = None, item: int = 0, ms: int = 0
+        ) -> int:
+            self._check(label)
+            rows, found = 0, self._found(label)
+            try:
+                while rows < _ROWS and not ctx.cancelled:
+                    await asyncio.sleep(ms / _ROWS / 1000)
+                    rows += 1
+            except asyncio.CancelledError:
+                if not ctx.cancelled:
+                    raise
+            if rows == _ROWS:
+                self._files.add(label)
+            return _digest(label, sorted(given or ()), item, found, rows)
+
+        @app.job(name="bill")
+        async def bill(
+            flow: AsyncFlow, label: str, given: list[int] | None = None, ms: int = 0
+        ) -> int:
+            async def charge() -> None:
+                self._charges[label].append(flow.key)
+
+            await flow.step(charge)
+            await flow.sleep(ms=ms)
+            child = await count.enqueue_async(label, given, ms=ms)
+            return _digest(await child.result())
+
+        @app.job(name="idle")
+        async def idle(label: str, given: list[int] | None = None, ms: int = 0) -> int:
+            self._check(label)
+            raise Skip
+
+        @app.job(name="tidy")
+        async def tidy() -> None:
+            self._files.clear()
+
+    def _check(self, label: str) -> None:
+        if label in self._broken:
+            raise NoRetry(f"{label} is broken")
+
+    def _found(self, label: str) -> list[str]:
+        """Return the files that the stages before a job's own have left."""
+        sources = self._pipeline.stage(label.partition(".")[0]).awaits
+        return sorted(each for each in self._files if each.partition(".")[0] in sources)
+
+    async def live(self, store: PipelineStore) -> None:
+        """Run both nights, and compare them.
+
+        Raises:
+            Violation: they differ.
+        """
+        luck, record = self._luck, self._record
+        made = await store.start(self._pipeline)
+        await store.wait(made)
+        good = await self._data(store, made)
+        self._files.clear()
+        self._charges.clear()
+        if (early_ms := self._bad_night_ms - record.schedule.now_ms) < 0:
+            raise Violation("the good night has not ended before the faults")
+        await asyncio.sleep(early_ms / 1000)
+        labels = [
+            str(call.args["label"])
+            for at in self._pipeline.stages
+            for call in at.calls
+            if call.args
+        ]
+        self._broken = set(luck.sample(labels, luck.randint(1, 2)))
+        made = await store.start(self._pipeline)
+        for _ in range(_RETRIES_MAX):
+            await store.wait(made)
+            # Not always all at once: a retry may fail again.
+            self._broken -= {each for each in sorted(self._broken) if luck.random() < 0.8}
+            if not await self._retry(store, made):
+                break
+        if (repaired := await self._data(store, made)) != good:
+            raise Violation(f"the repaired night has {repaired}, and the good one {good}")
+        self._check_charges()
+
+    async def _retry(self, store: PipelineStore, made: str) -> bool:
+        """Retry as the answers of the product advise; return False if nothing has failed."""
+        stage, options = "", dict[str, Any]()
+        if (await store.status(made)).state is RunState.DONE:
+            names = (each.name for each in self._pipeline.stages)
+            ignored = [
+                name for name in names if [each async for each in store.failures(made, name)]
+            ]
+            if not ignored:
+                return False
+            stage = ignored[0]
+        while True:
+            try:
+                await store.retry(made, stage, **options)
+            except Refused as error:
+                self._record.counts["nights: retries refused"] += 1
+                if "--removed" in str(error) and "removed" not in options:
+                    options["removed"] = [each.name for each in self._pipeline.stages[:-1]]
+                elif "--again" in str(error) and "again" not in options:
+                    stage, options["again"], self._may_charge_again = "s0", True, True
+                else:
+                    raise
+            else:
+                self._record.counts["nights: retries"] += 1
+                return True
+
+    async def _data(self, store: PipelineStore, made: str) -> dict[str, object]:
+        run = await store.status(made)
+        if run.state is not RunState.DONE:
+            raise Violation(f"the night ends as {run.state.value}: {run.cause}")
+        return {
+            name: (at.state.value, Counter([each async for each in store.results(made, name)]))
+            for name, at in run.stages.items()
+        }
+
+    def _check_charges(self) -> None:
+        """A step can repeat if its worker is lost before recording it, but with the same key."""
+        for label, keys in self._charges.items() if not self._may_charge_again else ():
+            self._record.counts["nights: charges"] += 1
+            if len(set(keys) if self._record.plan.faults else keys) > 1:
+                raise Violation(f"{label} was charged {len(keys)} times")
+
+
+def _draw_pipeline(luck: Random) -> Pipeline:
+    """Return stages that all follow from the first, so that it can be run anew as a whole."""
+    stages = [Stage("s0", (_call("count", "s0.0", 0),))]
+    for number in range(1, luck.randint(3, 5)):
+        stages.append(_draw_stage(luck, f"s{number}", [each.name for each in stages]))
+    if luck.random() < 0.5:
+        names = tuple(each.name for each in stages)
+        tidy = Stage(
+            "tidy", (JobTemplate("tidy", attempts_max=ATTEMPTS),), after=names, when="always"
+        )
+        stages.append(replace(tidy, removes=names) if luck.random() < 0.6 else tidy)
+    return Pipeline("night", tuple(stages), fail_fast=luck.random() < 0.5)
+
+
+def _draw_stage(luck: Random, name: str, earlier: list[str]) -> Stage:
+    sources = tuple(luck.sample(earlier, min(len(earlier), luck.randint(1, 2))))
+    policy = luck.choice(("stop", "stop", "stop", "continue", "retry"))
+    options: dict[str, Any] = {
+        "inputs": {"given": sources},
+        "on_failure": policy,
+        "retries": int(policy == "retry"),
+        "skip_if": luck.choice(("any", "all", "never")),
+    }
+    kind = luck.choice(("count", "count", "count", "bill", "bill", "each", "idle"))
+    if kind == "each":
+        each = ForEach(sources[0], _call("count", f"{name}.0", 20), "item")
+        return Stage(name, for_each=each, **options)
+    labels = (f"{name}.{number}" for number in range(luck.randint(1, 3)))
+    return Stage(name, tuple(_call(kind, it, luck.choice((1, 80))) for it in labels), **options)
+
+
+def _call(function: str, label: str, ms: int) -> JobTemplate:
+    args: dict[str, object] = {"label": label, "ms": ms}
+    return JobTemplate(
+        function, args, attempts_max=ATTEMPTS, backoff=Backoff(base_ms=10, max_ms=50)
+    )

@@ -1,0 +1,109 @@
+"""Runs one seed of the scenario "repairs": `nights` or `intervals`, while workers die."""
+
+import asyncio
+import contextlib
+import logging
+import time
+import traceback
+from collections.abc import Callable
+from random import Random
+
+import attrs
+from structlog.testing import capture_logs
+
+from coord.protocol.model import Event
+from coord.simulation.cluster.campaign import Outcome
+from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.schedule import Schedule, Trace
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.fleet import Fleet
+from coord.simulation.jobs.combinations.history import PLACES, History
+from coord.simulation.jobs.combinations.intervals import Intervals
+from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
+from coord.simulation.jobs.combinations.nights import Nights
+from coord.simulation.jobs.combinations.plan import Blow, Fault, Plan, Seat, draw_plan
+from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.schedule_programs import LoopTimer
+from coord.simulation.jobs.schedule_rules import check_books
+from coord.workers.facade.app import App
+from coord.workers.interfaces import JobClient
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.store import ScheduleStore
+
+_BAD_NIGHT_MS = 2_500  # until then, no fault strikes
+_RUN_MS_MAX = 90_000
+
+
+@attrs.define
+class _Release:
+    """What a worker of the fleet runs."""
+
+    app: App
+    busy_until_ms: float = 0.0
+
+
+def run_repairs(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
+    """Run one seed: pipelines if it is even, and schedules if it is odd; see `run.run_seed`."""
+    started, schedule, failure = time.monotonic(), Schedule(seed, Trace(show)), ""
+
+    def note(events: tuple[Event, ...]) -> None:
+        for event in events:
+            schedule.note(f"{event.kv.mod_revision}: {event.kind.name.lower()} {event.kv.key!r}")
+
+    record = Record(_draw(seed), schedule, TimedCluster(schedule, note), History())
+    logging.disable(logging.ERROR)  # jobs die on purpose
+    try:
+        with capture_logs():
+            _play(record)
+    except Violation as violation:
+        failure = f"Violation: {violation}"
+    except (Exception, asyncio.CancelledError):  # noqa: BLE001 - it has ended a process: a finding
+        failure = traceback.format_exc()
+    finally:
+        logging.disable(logging.NOTSET)
+    digest = schedule.trace.digest()
+    return Outcome(seed, failure, dict(record.counts), digest, time.monotonic() - started)
+
+
+def _draw(seed: int) -> Plan:
+    luck = Random(f"{seed}/repairs")
+    seats = (Seat(("default",), slots=6, ahead=0, fair=True, ttl_ms=900, is_old=False),)
+    seats *= luck.choice((1, 1, 2))
+    first_ms, span_ms = (0, 3_000) if seed % 2 else (_BAD_NIGHT_MS, 900)
+    faults = tuple(
+        Fault(
+            first_ms + luck.randrange(span_ms),
+            luck.choice((Blow.KILL, Blow.KILL, Blow.STOP)),
+            luck.choice((None, 0)),
+            lasts_ms=luck.choice((30, 300, 2_000)),
+        )
+        for _ in range(luck.choice((0, 0, 1, 2, 3)))
+    )
+    return attrs.evolve(draw_plan(seed), seats=seats, faults=faults)
+
+
+def _play(record: Record) -> None:
+    schedule, user = record.schedule, LoopProcess("user", record.schedule)
+    story = Intervals(record) if record.plan.seed % 2 else Nights(record, _BAD_NIGHT_MS)
+    schedule.note(f"{story}\n{record.plan.faults}")
+    site = (
+        LinkedClient(record.cluster, schedule, user, schedule.stream("user")),
+        PLACES,
+        LoopTimer(),
+    )
+
+    def release(_: Record, __: LoopProcess, client: JobClient, *, is_old: bool) -> _Release:
+        app = App(timer=LoopTimer(), connect=lambda: contextlib.nullcontext(client))
+        story.declare(app)
+        return _Release(app)
+
+    with contextlib.closing(Fleet(record, release)), contextlib.ExitStack() as closing:
+        closing.callback(user.kill)
+        if isinstance(story, Nights):
+            user.start(story.live(PipelineStore(*site)))
+        else:
+            user.start(story.live(ScheduleStore(*site)))
+        while not user.ended:
+            if not schedule.step(_RUN_MS_MAX):
+                raise Violation(f"the user still waits: {user.tasks}")
+    check_books(record.cluster.log, PLACES.space)

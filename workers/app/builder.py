@@ -1,0 +1,201 @@
+"""Writes a pipeline as calls of job functions that take each other's results.
+
+The product is an ordinary `Pipeline`. The methods of `Output` are typed as the values that they
+stand for, so a type checker compares each result with the parameter that gets it.
+"""
+
+import inspect
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Generic, Literal, ParamSpec, TypedDict, TypeVar, Unpack, cast
+
+from attrs import field, frozen
+
+from coord.aliases import Duration, milliseconds
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.call import Call
+from coord.workers.app.function import JobType
+from coord.workers.app.stages import listed, template
+from coord.workers.errors import BadArguments
+from coord.workers.gates.conditions import Condition, Timeout
+from coord.workers.pipelines.checks import check
+from coord.workers.pipelines.results import Failure
+from coord.workers.pipelines.spec import (
+    KEEP_MS_DEFAULT,
+    Collect,
+    ForEach,
+    Pipeline,
+    Stage,
+    StageWhen,
+)
+
+P = ParamSpec("P")
+T = TypeVar("T")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+
+@frozen(eq=False)
+class _Reference:
+    """Stands for an argument that a stage gets when it opens."""
+
+    source: "Output[Any]"
+    kind: Literal["result", "results", "each", "each_result", "failures"]
+
+    def __repr__(self) -> str:
+        return f"{self.source.name}.{self.kind}()"
+
+    def __bool__(self) -> bool:
+        raise _invalid(f"{self!r} has no value yet; to branch, let a job take it and raise Skip")
+
+
+@frozen(eq=False)
+class Output(Generic[R_co]):
+    """A stage of a `PipelineBuilder`. Pass what its methods return as arguments of later stages."""
+
+    name: str
+    _builder: object = field(repr=False)
+
+    def result(self) -> R_co:
+        """Stand for the result of its only job; None if that was skipped."""
+        return cast("R_co", _Reference(self, "result"))
+
+    def results(self) -> list[R_co]:
+        """Stand for the list of the results of all its jobs."""
+        return cast("list[R_co]", _Reference(self, "results"))
+
+    def each(self: "Output[Sequence[T]]") -> T:
+        """Stand for each item of the lists that its jobs return; each gets a job."""
+        return cast("T", _Reference(self, "each"))
+
+    def each_result(self) -> R_co:
+        """Stand for each result of its jobs that is not None; each gets a job."""
+        return cast("R_co", _Reference(self, "each_result"))
+
+    def failures(self) -> list[Failure]:
+        """Stand for its failed jobs, and what has made any other stage fail."""
+        return cast("list[Failure]", _Reference(self, "failures"))
+
+
+class StageOptions(TypedDict, total=False):
+    """The fields of a `Stage` that do not follow from its arguments."""
+
+    after: Output[Any] | Sequence[Output[Any]]
+    gate: Condition
+    gate_timeout: Timeout
+    on_timeout: Literal["fail", "skip"]
+    when: StageWhen
+    skip_if: Literal["any", "all", "never"]
+    on_failure: Literal["stop", "continue", "retry"]
+    retries: int
+    removes: Output[Any] | Sequence[Output[Any]]
+
+
+class PipelineBuilder:
+    """Collects the stages of a pipeline in which a failure holds back only what depends on it."""
+
+    def __init__(self, name: str, *, timeout: Timeout = 0, keep: Duration | None = None) -> None:
+        """Begin a pipeline; the arguments are those of `Pipeline`."""
+        self._name = name
+        self._timeout = timeout
+        self._keep_ms = KEEP_MS_DEFAULT if keep is None else milliseconds("keep", keep)
+        self._stages: dict[str, Stage] = {}
+        self._declared: list[str] = []
+
+    def stage(
+        self, job: JobType[P, R], name: str = "", **options: Unpack[StageOptions]
+    ) -> Callable[P, Output[R]]:
+        """Return a function that takes the arguments of `job`, and adds a stage with that job.
+
+        It raises BadArguments if they do not match, and Misuse if the name is taken.
+
+        Args:
+            job: the job function, with its options.
+            name: the name of the stage; by default, that of the function.
+            options: see `Stage`.
+        """
+        name = name or job.name.rpartition(".")[2]
+        self._declared.append(name)
+
+        def add(*args: P.args, **kwargs: P.kwargs) -> Output[R]:
+            if any(isinstance(each, _Reference | Output) for each in (*args, *kwargs.values())):
+                return self._add(name, self._sources(job, _by_name(job, args, kwargs)), options)
+            return self._add(name, {"jobs": listed(job.call(*args, **kwargs))}, options)
+
+        return add
+
+    def calls(
+        self, name: str, calls: Iterable[Call[R]], **options: Unpack[StageOptions]
+    ) -> Output[R]:
+        """Add a stage with a fixed list of jobs.
+
+        Raises:
+            Misuse: the name is taken, or a call has a delay.
+        """
+        return self._add(name, {"jobs": listed(*calls)}, options)
+
+    def build(self) -> Pipeline:
+        """Return the pipeline, to be started or scheduled.
+
+        Raises:
+            Misuse: it cannot run; the message says what is wrong.
+        """
+        for name in (each for each in self._declared if each not in self._stages):
+            raise _invalid(f"stage {name!r} was never given its arguments: write stage(...)()")
+        stages = tuple(self._stages.values())
+        check(made := Pipeline(self._name, stages, self._keep_ms, False, self._timeout))
+        return made
+
+    def _add(self, name: str, sources: dict[str, Any], options: StageOptions) -> Output[Any]:
+        if name in self._stages:
+            raise _invalid(f"two stages are named {name!r}; give one a name of its own")
+        fields: dict[str, Any] = dict(options)
+        for each in sorted(fields.keys() - StageOptions.__annotations__.keys()):
+            known = ", ".join(StageOptions.__annotations__)
+            raise _invalid(f"stage {name!r}: no option {each!r}; there are {known}")
+        for each in fields.keys() & {"after", "removes"}:
+            given = fields[each]
+            fields[each] = tuple(
+                map(self._own, [given] if isinstance(given, Output | str) else given)
+            )
+        self._stages[name] = Stage(name, **sources, **fields)
+        return Output(name, self)
+
+    def _sources(self, job: JobType[..., Any], given: dict[str, object]) -> dict[str, Any]:
+        """Return the fields of a stage that say where its jobs and their arguments come from."""
+        for arg in (arg for arg, value in given.items() if isinstance(value, Output)):
+            ways = ".result(), .results(), .each() or .each_result()"
+            raise BadArguments(f"{job.name}: {arg} is a stage; pass its {ways}")
+        later = {arg: value for arg, value in given.items() if isinstance(value, _Reference)}
+        known = job.signature.bind_some({arg: given[arg] for arg in given if arg not in later})
+        call, inputs = template(job, **known), dict[str, str | tuple[str, ...]]()
+        sources: dict[str, Any] = {}
+        for arg, reference in later.items():
+            source, kind = self._own(reference.source), reference.kind
+            if kind in ("result", "results"):
+                inputs[arg] = source if kind == "result" else (source,)
+            elif sources:
+                raise _invalid(f"{job.name}: one of each(), each_result() and failures() at most")
+            elif kind == "failures":
+                sources["collect"] = Collect((source,), call, failures_arg=arg)
+            else:
+                sources["for_each"] = ForEach(source, call, arg, whole=kind == "each_result")
+        return (sources or {"jobs": (call,)}) | {"inputs": inputs}
+
+    def _own(self, output: object) -> str:
+        if not isinstance(output, Output) or output._builder is not self:
+            raise _invalid(f"{output!r} is no stage of pipeline {self._name!r}")
+        return output.name
+
+
+def _by_name(
+    job: JobType[..., Any], args: Sequence[object], kwargs: dict[str, object]
+) -> dict[str, object]:
+    try:
+        inspect.Signature(job.signature.parameters).bind(*args, **kwargs)
+    except TypeError as error:
+        raise BadArguments(f"{job.name}: {error}") from None
+    return dict(zip((each.name for each in job.signature.parameters), args, strict=False)) | kwargs
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)
