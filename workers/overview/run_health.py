@@ -36,7 +36,6 @@ from coord.workers.steward.bulk_reads import read_keys
 STALLED_MS = DAY_MS  # without a stage that begins or ends
 PIPELINES_MAX = 200  # per read
 GATES_MAX = 50  # read of the shut ones
-PIPELINES_MAX = 200  # read of the failed ones, and of the oldest living ones
 
 
 @frozen
