@@ -26,6 +26,11 @@ class KitPortal(Portal):
         """Whether the kit is open."""
         return self._open
 
+    @property
+    def is_inherited(self) -> bool:
+        """Never: it has no thread that a fork could leave behind."""
+        return False
+
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         """Run `work` in the loop of the kit and return its result.
 
