@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from coord.errors import ErrorCode, error_from
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.errors import misuse
@@ -19,6 +20,7 @@ async def refuse_plaintext(
     """Raise Misuse if the application of a job would encrypt a value, and `codecs` would not.
 
     `job` is an id, or the name of a function. `override` names the option that allows it.
+    If the user may read too little to tell, that is refused as "permission denied".
     """
     if codecs and codecs.encrypts:
         return
@@ -38,10 +40,11 @@ async def refuse_plaintext(
     names += [name for each in declared for name in each.codecs]
     is_unknown = catalog.is_hidden or (is_hidden and not declared)
     if value is not None and is_unknown and not _encrypts(names):
-        raise misuse(
+        raise error_from(
+            ErrorCode.PERMISSION_DENIED,
             f"this user cannot tell whether job {job} is encrypted, and this value would not be: "
             f"that takes the role signaller, and a worker that has declared the function; or allow "
-            f"it with {override}"
+            f"it with {override}",
         )
     if value is not None and _encrypts(names):
         raise misuse(

@@ -8,8 +8,7 @@ A role for some queues logs events under its queue, and leaves its entries in th
 keys for the steward to delete, as nothing in their keys tells whose they are.
 """
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -41,17 +40,22 @@ async def send(
             steps = fewer
 
 
-@contextmanager
-def if_permitted() -> Iterator[None]:
+class _IfPermitted:
+    """A class, because type checkers take a generator's context for one that swallows nothing."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        return isinstance(error, Refused) and error.code is ErrorCode.PERMISSION_DENIED
+
+
+def if_permitted() -> _IfPermitted:
     """Skip the rest of a block of optional work once the user lacks a permission for it.
 
     Never for a protection, such as a quota or encryption: what cannot be checked is refused.
     """
-    try:
-        yield
-    except Refused as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
+    return _IfPermitted()
 
 
 async def _reduced(
