@@ -45,6 +45,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.history": "HistoryEntry",
         "coord.workers.flows.replay.first": "OnSignal Winner",
         "coord.workers.flows.store": "FlowStore FlowView",
+        "coord.workers.flows.suspensions": "SuspendedGroup",
         "coord.workers.gates.conditions": (
             "AllOf AnyOf Arrived Drained Ended JobExists JobThere NoneDead PipelineDone QueueSize "
             "RunDone RunTime Signal Size Time Waited"

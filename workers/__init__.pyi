@@ -68,6 +68,7 @@ from coord.workers.flows.replay.first import OnSignal as OnSignal
 from coord.workers.flows.replay.first import Winner as Winner
 from coord.workers.flows.store import FlowStore as FlowStore
 from coord.workers.flows.store import FlowView as FlowView
+from coord.workers.flows.suspensions import SuspendedGroup as SuspendedGroup
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
 from coord.workers.gates.conditions import Arrived as Arrived

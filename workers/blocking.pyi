@@ -13,6 +13,7 @@ from coord.workers.app.catalog import Application
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.history import HistoryEntry
 from coord.workers.flows.store import FlowView
+from coord.workers.flows.suspensions import SuspendedGroup
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs import signals
@@ -81,6 +82,12 @@ class FlowStore:
         self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ...
     ) -> None:
         """Decide about the call at which a job is suspended, and let the job continue."""
+    def resolve_all(
+        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ...
+    ) -> int:
+        """Decide like `resolve`, also for all jobs of the function that have the same cause."""
+    def suspended(self, queue: str = ...) -> list[SuspendedGroup]:
+        """Return the suspended jobs of a queue or of all by cause, the largest group first."""
 
 class GateStore:
     """The gates of one space, accessed through one client."""

@@ -293,6 +293,27 @@ class Signature:
                 positional.append(self._real(each, kept[each]))
         return positional, named
 
+    def unpack_valid(self, kept: Mapping[str, object]) -> dict[str, object]:
+        """Return those arguments by name that match, and BadArguments for each of the others."""
+        made: dict[str, object] = {}
+        for each, value in kept.items():
+            try:
+                made[each] = self._real(each, value)
+            except BadArguments as error:
+                made[each] = error
+        return made
+
+    def typed(self, name: str, plain: object) -> object:
+        """Return an argument as the function gets it; in plain form if it does not match."""
+        try:
+            return self._real(name, plain)
+        except BadArguments:
+            return plain
+
+    def validated(self) -> list[str]:
+        """Return the parameters whose types run code of their own when a value is made."""
+        return [name for name in self._names if runs_code(self._hints.find(name))]
+
     def _by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, object]:
         try:
             bound = self._signature.bind(*args, **kwargs)
@@ -514,6 +535,14 @@ def _innermost(function: Callable[..., object]) -> object:
     while isinstance(found, functools.partial):
         found = inspect.unwrap(found.func)
     return found if hasattr(found, "__globals__") else type(found).__call__
+
+
+def runs_code(hint: Any) -> bool:
+    """Tell whether a hint has validators, which may refuse or change a value the next time."""
+    if type(hint) is type and hint in _PLAIN:
+        return False
+    has_hook = hasattr(hint, "__post_init__") or hasattr(hint, "__attrs_attrs__")
+    return has_hook or validator_of(hint) is not None or any(map(runs_code, typing.get_args(hint)))
 
 
 def checkable(hint: Any) -> Any:

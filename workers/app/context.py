@@ -454,6 +454,9 @@ class Declaration:
     codecs: Codecs | None = None
     suspend_for: tuple[type[BaseException], ...] = ()
     module: str = ""
+    is_lenient: bool = False
+    validated: Callable[[], Sequence[str]] = tuple
+    """Returns the parameters whose types run code when a value is made."""
 
 
 def refuse_in_body(what: str) -> None:

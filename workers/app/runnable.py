@@ -43,6 +43,7 @@ from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
 from coord.workers.codecs.failures import decode_failure_args
+from coord.workers.errors import BadArguments
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
@@ -171,7 +172,13 @@ class Runnable:
                 f"only {', '.join(self.queues)}"
             )
         flow = self._signature.flow
-        positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
+        try:
+            positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
+        except BadArguments:
+            if not (flow and running.job.is_durable) or self.parameters.fault(args):
+                raise
+            # Its journal has the arguments that were validated at its start.
+            positional, named = [], self._signature.unpack_valid(own_args(dict(args)))
         context = (flow or Context)(running, self._timer, self.hooks)
         context.codecs = self.codecs
         if self.hooks and (job := running.unhooked) is not None:

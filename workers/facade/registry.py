@@ -116,6 +116,7 @@ class Registry(Producer):
         no_retry_for: Iterable[type[BaseException]] = (),
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
+        lenient: bool = False,
         plain_result: bool = False,
         restartable: bool = True,
         **options: Unpack[OptionChanges],
@@ -131,6 +132,7 @@ class Registry(Producer):
         no_retry_for: Iterable[type[BaseException]] = (),
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
+        lenient: bool = False,
         plain_result: bool = False,
         restartable: bool = True,
         **options: Any,
@@ -149,6 +151,8 @@ class Registry(Producer):
             suspend_for: exception types that, like NameError, mean a bug in the body of a durable
                 function: it keeps its work and waits for a fixed release.
             version: the version of a durable function, from 1; see `Flow.version`.
+            lenient: let a durable function run added calls and pass over removed ones although
+                they are not marked, and convert the results of its steps by their annotations.
             plain_result: keep codecs from its result, so that pipelines can pass it on.
             restartable: with False, a job with one attempt and no checkpoint never begins twice:
                 if it is interrupted, as by the stop of its worker, it is dead.
@@ -171,11 +175,14 @@ class Registry(Producer):
             place = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
             number = version_of(job_name, function, signature, version)
-            if bugs and not number:
-                detail = f"job {job_name}: only a durable function takes suspend_for"
+            if (bugs or lenient) and not number:
+                option = "suspend_for" if bugs else "lenient"
+                detail = f"job {job_name}: only a durable function takes {option}"
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
             module = getattr(function, "__module__", "")
-            declared = Declaration(self, number, hopeless, self.codecs, bugs, module)
+            declared = Declaration(
+                self, number, hopeless, self.codecs, bugs, module, lenient, signature.validated
+            )
             run = conducted(function, declared) if number else function
             runnable = Runnable(
                 run_in=place,

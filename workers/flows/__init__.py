@@ -4,13 +4,16 @@
     replay/            what each call of the API does, as generators of effects        (no I/O)
     journal, records   the records of one job: in memory, and as stored                (no I/O)
     steps              options, names and values of steps
-    values, digests    values with their classes and codecs, and hashes of arguments
+    values, classes    values with their classes and codecs
+    identity, digests  hashes of arguments
     loop               the iterators of `flow.loop`
     scheduler, tasks   the tasks of an async function: their order, and their cancellation
     asyncio_hooks      makes the tasks and timers of asyncio those of the function
     messages           what the child process asks of its worker
     recorder           the worker's side: reads and writes under the claim of the job
-    waker              wakes functions whose signals or jobs have come
+    waker              wakes functions whose signals, jobs or fixes have come
+    suspensions        the index of suspended jobs
+    check              replays waiting jobs against a release, without any effect
     retention          forwards the signals of finished functions, and deletes expired histories
     store              reading and mending a journal from outside
     plaintext          refuses unencrypted signals and answers for an encrypted job

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from datetime import datetime
 from functools import partial
@@ -21,7 +22,6 @@ from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.flow import within_limit
 from coord.workers.flows.loop import AsyncLoop
 from coord.workers.flows.messages import Answer, Enqueue, Limit, Request, decode_answer
-from coord.workers.flows.ordered_sets import with_stable_arguments
 from coord.workers.flows.pending_call import PendingCall
 from coord.workers.flows.replay.effects import (
     Begin,
@@ -48,7 +48,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 D = TypeVar("D")
 Awaited = Coroutine[Any, Any, R]
-_AMONG_TASKS = (Turn, Begin, Race)  # effects that a single task passes at once
+_AMONG_TASKS = (Turn, Begin, Settled, Race)  # effects that a single task passes at once
 
 
 class AsyncFlow(FlowBase):
@@ -163,7 +163,6 @@ class AsyncFlow(FlowBase):
     async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """See DurableContext."""
         self._open(declared, self._on_flow_message)
-        body = with_stable_arguments(body)
         self._event_loop = asyncio.get_running_loop()
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._writing = 0
@@ -176,6 +175,7 @@ class AsyncFlow(FlowBase):
         asyncio_hooks.install(self._event_loop)
         try:
             await self._drive(self._replay.load())
+            body = self._replay.with_arguments(body)
             self._running.report_start()
             result, error = await self._run(body)
             await self._drive(self._replay.conclude(error))
@@ -272,6 +272,7 @@ class AsyncFlow(FlowBase):
             if task is not None:
                 task.handled = self.scheduler.cancelled = cancelled
                 task.knows_cancel = True
+                asyncio_hooks.unwrap_cancelled_around(sys._getframe())
             raise
         finally:
             if task is not None:
@@ -286,7 +287,8 @@ class AsyncFlow(FlowBase):
             await scheduler.race(effect)
             return None
         if isinstance(effect, Settled):
-            return scheduler.is_settled
+            await scheduler.settled()
+            return None
         if isinstance(effect, Wait):
             if is_scheduled:
                 return await scheduler.wait(effect)
@@ -365,13 +367,13 @@ class AsyncFlow(FlowBase):
             self._event_loop.call_soon_threadsafe(self._send_items)
 
     def _post_soon(self) -> None:
-        if self._replay.run.journal.is_urgent and not (self._writing or self._is_post_due):
+        if self._replay.run.journal.must_send and not (self._writing or self._is_post_due):
             self._is_post_due = True
             self._event_loop.call_soon(self._post_urgent)
 
     def _post_urgent(self) -> None:
         self._is_post_due = False
-        if self._replay.run.journal.is_urgent or self._flushing:
+        if self._replay.run.journal.must_send or self._flushing:
             self._post()
 
     def _post(self) -> None:

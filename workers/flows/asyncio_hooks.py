@@ -22,7 +22,6 @@ from coord.workers.flows.errors import Cancelled, Suspended, misuse
 from coord.workers.flows.records import Kind
 from coord.workers.flows.replay.effects import Alarm, Effects
 from coord.workers.flows.replay.lifecycle import Replay
-from coord.workers.flows.replay.matching import timeout_hint
 from coord.workers.flows.scheduler import Scheduler
 from coord.workers.flows.source import is_library
 from coord.workers.flows.tasks import FlowTask, task_here
@@ -49,7 +48,6 @@ def install(loop: Any) -> None:
     if getattr(loop.call_at, "func", None) is not _create_timer:
         loop.call_later = partial(_create_timer, loop.call_later, None)
         loop.call_at = partial(_create_timer, loop.call_at, loop.time)
-    asyncio.TaskGroup._is_base_error = _is_base_error  # type: ignore[attr-defined]
 
 
 def _running_body() -> Body | None:
@@ -74,13 +72,23 @@ def _package(frame: FrameType) -> str:
 
 # --- tasks ---
 
-_is_base_error_of_asyncio = asyncio.TaskGroup._is_base_error  # type: ignore[attr-defined]
+
+def unwrap_cancelled_around(frame: FrameType | None) -> None:
+    """Prepare the task groups of a frame and its callers, which may have no task yet."""
+    while frame is not None and frame.f_code is not FlowTask._resume.__code__:
+        for each in list(frame.f_locals.values()):
+            _unwrap_cancelled(each)
+        frame = frame.f_back
 
 
-def _is_base_error(group: asyncio.TaskGroup, error: BaseException) -> bool:
-    """Tell a TaskGroup what to raise unwrapped; `except Cancelled` would miss a group."""
-    is_cancel = isinstance(error, Cancelled) and _running_body() is not None
-    return is_cancel or bool(_is_base_error_of_asyncio(group, error))
+def _unwrap_cancelled(group: Any) -> None:
+    """Have one TaskGroup of a body raise Cancelled as it is; `except Cancelled` misses a group."""
+    if issubclass(type(group), asyncio.TaskGroup):
+        group._is_base_error = _is_raised_alone
+
+
+def _is_raised_alone(error: BaseException) -> bool:
+    return isinstance(error, Cancelled | SystemExit | KeyboardInterrupt)
 
 
 def _create_task(other: Any, loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> Any:
@@ -88,6 +96,9 @@ def _create_task(other: Any, loop: asyncio.AbstractEventLoop, work: Any, **optio
     if body is None:
         return other(loop, work, **options) if other else asyncio.Task(work, loop=loop, **options)
     strand, frame = strand_here.get(), sys._getframe(1)
+    for each in (frame, frame.f_back):  # an event loop may be in C, or in Python
+        if each is not None and each.f_code is asyncio.TaskGroup.create_task.__code__:
+            _unwrap_cancelled(each.f_locals["self"])
     if _needs_name(work, frame):
         strand = strand.subtask(getattr(work, "__name__", "task"))
     if (parent := task_here.get()) is not None:
@@ -131,7 +142,7 @@ def _create_timer(
         call = run.identify(Kind.SLEEP, "@asyncio.sleep", float(delay_s), requester)
     else:
         call = run.identify(Kind.TIMEOUT, "@timeout", None, requester)
-        call.hint = timeout_hint(call.hint, round(1000 * delay_s))
+        call.hint = round(1000 * delay_s).to_bytes(8)
     run.match(strand_here.get(), call)
     sleeper = args[0] if alarm.is_sleep else None
     if (task := task_here.get()) is not None:

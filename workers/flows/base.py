@@ -22,14 +22,14 @@ from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Question, Request, encode
 from coord.workers.flows.records import Kind
-from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.calls import Strand, is_added_here
 from coord.workers.flows.replay.effects import (
     Effects,
     Invoke,
 )
 from coord.workers.flows.replay.first import Choices, OnSignal, Winner
 from coord.workers.flows.replay.lifecycle import Replay
-from coord.workers.flows.replay.randomness import RecordedRandom, draw_uuid
+from coord.workers.flows.replay.randomness import draw_uuid, generator
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
 from coord.workers.jobs.checks import TIME_MS_MAX
@@ -148,8 +148,7 @@ class FlowBase(DurableContext):
         """Random numbers that are the same at each replay. They are not fit for secrets."""
         strand = self._strand()
         if strand.chance is None:
-            run = self._replay.run
-            strand.chance = RecordedRandom(run, run.key(strand.prefix), self._strand_if_body)
+            strand.chance = generator(self._replay.run, strand, lambda: body_here.get() is self)
         return strand.chance
 
     def uuid(self) -> uuid.UUID:
@@ -167,6 +166,37 @@ class FlowBase(DurableContext):
             Misuse: the function has no name.
         """
         self._undo(Step(function, args, kwargs, PLAIN))
+
+    @contextmanager
+    def added(self) -> Iterator[None]:
+        """Mark the calls in a `with` block as new: jobs that are past this place still make them.
+
+        Without it, a call that has no record suspends a job that has not reached the end of its
+        journal. It can be deleted once those jobs have made the calls, or have ended.
+        """
+        self._strand()
+        before = is_added_here.get()
+        is_added_here.set(True)
+        try:
+            yield
+        finally:
+            is_added_here.set(before)
+
+    def removed(self, name: str) -> None:
+        """Stand in the place of a call that was deleted, for the jobs that have its record.
+
+        It can be deleted once those jobs have ended.
+
+        Args:
+            name: that of the step's function or its key, of the undo, signal or child job; or
+                "sleep", "first", or "result" for a wait for other jobs.
+
+        Raises:
+            Misuse: the name is invalid.
+        """
+        run, strand = self._replay.run, self._strand()
+        call = run.identify(Kind.REMOVAL, f"@removed.{check_name('call', name)}", None)
+        run.rule.remove(strand, call, name, run.now_unix_ms())
 
     def spawn(self, call: JobCall[object], stage: str = "") -> None:
         """See `Context.spawn`. It is refused in a step, and in a round of a loop."""
@@ -233,6 +263,7 @@ class FlowBase(DurableContext):
         self._link = cast("Linked", self._running).link
         self._link.on_flow_message = on_flow_message
         self._replay = Replay(self._link, declared, self._timer, self.log)
+        self._replay.run.is_dry = getattr(self._link, "is_dry", False)
         self._numbers = itertools.count(1)
         self._emit_lock = threading.Lock()
 
@@ -271,9 +302,6 @@ class FlowBase(DurableContext):
         self._replay.run.check()
         return strand_here.get()
 
-    def _strand_if_body(self) -> Strand | None:
-        return self._strand() if body_here.get() is self else None
-
     def _now_unix_ms(self) -> int:
         return self._replay.timers.now(self._replay.run.call(self._strand(), Kind.NOW, "@now"))
 
@@ -301,7 +329,6 @@ class FlowBase(DurableContext):
             call = run.identify(
                 Kind.SLEEP, "@sleep", due_unix_ms if length_ms is None else length_ms
             )
-            call.duration_ms = length_ms
         return self._replay.timers.sleep(run.match(strand, call), due_unix_ms)
 
     def _wait(

@@ -1,19 +1,21 @@
-"""Keeps the classes in a value, where its annotation alone would not restore them.
+"""Takes a value apart, and restores it with its classes and without validation.
 
 The value is stored in plain form beside a *shape*, a tree with the names of its classes. A name is
-only looked up among loaded classes, and nothing but a data class is instantiated from fields.
+only looked up within packages that are loaded, and only data classes are made from fields.
 """
 
 import dataclasses
 import functools
-import itertools
+import importlib
+import sys
 import types
 import typing
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from datetime import date, datetime, timedelta
+from datetime import datetime
 from decimal import Decimal
+from importlib.util import find_spec
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -21,10 +23,12 @@ import attrs
 import msgspec
 
 from coord.workers.app.arguments import from_plain, to_plain
+from coord.workers.flows import http_values
 from coord.workers.flows.source import find_loaded, qualified_name
 
+_moved: dict[str, type] = {}
+FACTORY: Any = object()  # stands for the default of a field that a function makes
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
-_COMPARABLE = SCALARS | {Decimal, date, datetime, timedelta}
 UNIONS = (typing.Union, types.UnionType)
 _COLLECTIONS: dict[str, Any] = {each.__name__: each for each in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {each.__name__: each for each in (dict, Counter, OrderedDict)} | {
@@ -33,22 +37,42 @@ _MAPPINGS: dict[str, Any] = {each.__name__: each for each in (dict, Counter, Ord
 }
 
 
-def field_names(cls: type) -> tuple[str, ...] | None:
-    """Return the fields of a data class of any library; None for another class."""
-    return _field_names(cls)
-
-
 @functools.lru_cache(maxsize=1024)
-def _field_names(cls: type) -> tuple[str, ...] | None:
+def field_defaults(cls: Any) -> dict[str, Any] | None:
+    """Return the fields of a data class of any library, each with its default, FACTORY or `...`."""
+    fields: Iterable[tuple[str, Any, Any]]
     if dataclasses.is_dataclass(cls):
-        return tuple(each.name for each in dataclasses.fields(cls))
-    if attrs.has(cls):
-        return tuple(each.name for each in attrs.fields(cls))
-    if issubclass(cls, msgspec.Struct):
-        return cls.__struct_fields__
-    if hasattr(cls, "model_construct"):
-        return tuple(cls.model_fields)  # type: ignore[attr-defined]
-    return getattr(cls, "_fields", None) if issubclass(cls, tuple) else None
+        fields = ((e.name, e.default, e.default_factory) for e in dataclasses.fields(cls))
+    elif attrs.has(cls):
+        fields = (
+            (e.name, e.default, getattr(e.default, "factory", None)) for e in attrs.fields(cls)
+        )
+    elif issubclass(cls, msgspec.Struct):
+        names, given = cls.__struct_fields__[::-1], cls.__struct_defaults__[::-1]
+        defaults = dict(zip(names, given, strict=False))
+        fields = (
+            (n, defaults.get(n, ...), getattr(defaults.get(n), "factory", None))
+            for n in names[::-1]
+        )
+    elif hasattr(cls, "model_construct"):
+        fields = ((n, e.default, e.default_factory) for n, e in cls.model_fields.items())
+    elif issubclass(cls, tuple) and hasattr(cls, "_fields"):
+        fields = ((n, getattr(cls, "_field_defaults", {}).get(n, ...), None) for n in cls._fields)
+    else:
+        return None
+    return {name: FACTORY if callable(factory) else default for name, default, factory in fields}
+
+
+def field_names(cls: Any) -> tuple[str, ...] | None:
+    """Return the fields of a data class of any library; None for another class."""
+    defaults = field_defaults(cls)
+    return None if defaults is None else tuple(defaults)
+
+
+def fields_of(value: Any) -> dict[str, Any]:
+    """Return the fields of an object of a data class, including the extra ones of a model."""
+    fields = {name: getattr(value, name) for name in field_defaults(type(value)) or ()}
+    return fields | (getattr(value, "__pydantic_extra__", None) or {})
 
 
 def classes_in(annotation: Any) -> Iterator[type]:
@@ -60,72 +84,76 @@ def classes_in(annotation: Any) -> Iterator[type]:
 
 
 def find_class(name: str, base: type = object, likely: tuple[type, ...] = ()) -> Any:
-    """Return the subclass of `base` with a name, or None; `likely` ones may have moved."""
+    """Return the subclass of `base` with a name, or None.
+
+    If the class is gone, it is the one of that name among `likely`, or else the only one elsewhere.
+    """
     found: object = next((each for each in likely if qualified_name(each) == name), None)
+    module = name.partition(":")[0]
+    is_part = module.partition(".")[0] in sys.modules and "__" not in module
+    if is_part and not found and module not in sys.modules:
+        with suppress(ImportError):  # libraries load their parts on first use
+            importlib.import_module(module)
     found = found or find_loaded(name)
     if isinstance(found, type):
         return found if issubclass(found, base) else None
     is_local, path = "<locals>" in name, name.partition(":")[2]
-    classes = [base] * is_local + list(likely)
-    while classes:  # the newest first: a local class is defined anew by each call
-        cls = classes.pop()
-        if qualified_name(cls) == name or (not is_local and cls.__qualname__ == path):
-            return cls
-        if is_local or cls is not object:
+    if found := next((each for each in likely if each.__qualname__ == path and not is_local), None):
+        return found
+    if is_local:  # the newest: a local class is defined anew by each call
+        classes = _subclasses([base, *likely])
+        return next((each for each in classes if qualified_name(each) == name), None)
+    package = module.partition(".")[0]
+    if package not in sys.modules and package.isidentifier() and find_spec(package):
+        return None  # it has not moved, but is not imported
+    if not (_is_loaded(_moved.get(name)) and issubclass(_moved[name], base)):
+        same = {e for e in _subclasses([base]) if e.__qualname__ == path and _is_loaded(e)}
+        if package in sys.modules:  # a namesake in another package is not that class
+            same = {each for each in same if each.__module__.partition(".")[0] == package}
+        if len(same) != 1:
+            return None
+        _moved[name] = same.pop()
+    return _moved[name]
+
+
+def _is_loaded(cls: type | None) -> bool:
+    return cls is not None and find_loaded(qualified_name(cls)) is cls
+
+
+def _subclasses(classes: list[type]) -> Iterator[type]:
+    seen: set[int] = set()
+    while classes:
+        if id(cls := classes.pop()) not in seen:
+            seen.add(id(cls))
+            yield cls
             classes += type.__subclasses__(cls)
-    return None
 
 
-def has_lost_class(original: Any, restored: Any) -> bool:
-    """Tell whether an object of a data class within a value has come back as one of another."""
-    if type(restored) in SCALARS:
-        return False
-    if isinstance(restored, datetime):
-        return bool(_zone_of(original))
-    if (names := field_names(type(restored))) is not None:
-        if type(original) is not type(restored):
-            return field_names(type(original)) is not None
-        return any(
-            has_lost_class(getattr(original, n, None), getattr(restored, n, None)) for n in names
-        )
-    if isinstance(original, Mapping) and isinstance(restored, dict):
-        return any(map(has_lost_class, original.values(), restored.values()))
-    if isinstance(original, set | frozenset) and isinstance(restored, set | frozenset):
-        return any(map(field_names, set(map(type, original)) - set(map(type, restored))))
-    are_sequences = isinstance(original, list | tuple) and isinstance(restored, list | tuple)
-    return are_sequences and any(map(has_lost_class, original, restored))
+def conforms(value: Any, kind: Any) -> bool:
+    """Tell whether a value has the annotated classes, judging each container by its first item."""
+    origin, inner = typing.get_origin(kind) or kind, typing.get_args(kind)
+    if origin in UNIONS:
+        return any(conforms(value, each) for each in inner)
+    if origin is typing.Annotated:
+        return conforms(value, inner[0])
+    origin = _generic(origin).get("origin") or origin  # a model may lack its parameters
+    try:
+        if not isinstance(value, (int, float) if origin is float else origin):
+            return False
+    except TypeError:  # such as Any, a TypeVar or a TypedDict
+        return True
+    if not (inner and value and type(value) in (dict, *_COLLECTIONS.values())):
+        return True
+    first = next(iter(value.items())) if type(value) is dict else (next(iter(value)),)
+    return all(map(conforms, first, inner))
 
 
-def has_changed_field(original: Any, restored: Any) -> bool:
-    """Tell whether an object within a value has come back with other contents.
-
-    Its validators have run a second time, and a model has lost its private attributes.
-    """
-    for (_, old), (_, new) in zip(_objects_in(original), _objects_in(restored), strict=False):
-        if type(old) is not type(new):
-            continue
-        for name in field_names(type(old)) or ():
-            before, after = getattr(old, name, None), getattr(new, name, None)
-            if type(before) is type(after) and type(after) in _COMPARABLE and before != after:
-                return True
-        if _split_private(old) != _split_private(new):
-            return True
-    return False
-
-
-def unset_fields(value: Any) -> dict[str, list[str]]:
-    """Return the fields of models that their plain form would mark as set, by the model's path."""
-    found = {}
-    for path, each in _objects_in(value):
-        if hasattr(each, "model_construct"):
-            unset = type(each).model_fields.keys() - each.model_fields_set
-            if names := sorted(name for name in unset if getattr(each, name) is not None):
-                found[path] = names
-    return found
+def _generic(cls: Any) -> Mapping[str, Any]:
+    return getattr(cls, "__pydantic_generic_metadata__", {})
 
 
 def mark_unset(value: Any, unset: Mapping[str, list[str]]) -> Any:
-    """Apply a result of `unset_fields` to the restored value, and return that."""
+    """Mark the fields of models as unset that version 0.4.0 has listed, and return the value."""
     for path, each in _objects_in(value):
         if path in unset and hasattr(each, "model_construct"):
             each.model_fields_set.difference_update(unset[path])
@@ -145,58 +173,6 @@ def _objects_in(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
             yield from _objects_in(each, f"{path}/{name}")
 
 
-def has_untyped_part(value: Any, kind: Any) -> bool:
-    """Tell whether its plain form would change a part of a value that its annotation leaves open.
-
-    Such a part stands in the place of `Any`, or in a field that its model excludes.
-    """
-    cls: Any = type(value)
-    origin, inner = typing.get_origin(kind) or kind, typing.get_args(kind)
-    if cls in SCALARS:
-        return False
-    if origin in (*UNIONS, typing.Annotated):
-        return any(has_untyped_part(value, each) for each in inner)
-    if kind is Any or kind is object:
-        return cls not in (list, dict) or has_untyped_part(value, cls)
-    if origin in cls.__mro__ and field_names(cls) is not None:
-        fields = getattr(cls, "model_fields", {}).items()
-        if any(f.exclude and getattr(value, name) is not f.default for name, f in fields):
-            return True
-        hints = _field_types(cls)
-        return any(has_untyped_part(v, hints.get(n, Any)) for n, v in _fields_of(value).items())
-    return any(has_untyped_part(*each) for each in _typed_items(value, origin, inner))
-
-
-def _typed_items(value: Any, origin: Any, inner: tuple[Any, ...]) -> Iterable[tuple[Any, Any]]:
-    """Return the keys and items of a container, each with its annotation."""
-    if isinstance(value, dict) and hasattr(origin, "__required_keys__"):  # a TypedDict
-        return ((each, _field_types(origin).get(key)) for key, each in value.items())
-    if getattr(origin, "__module__", "") not in ("builtins", "collections", "collections.abc"):
-        return ()
-    if not (isinstance(origin, type) and isinstance(value, origin)):
-        return ()
-    kinds = itertools.cycle([each for each in inner if each is not ...] or [Any])
-    if isinstance(value, dict):
-        return zip(itertools.chain.from_iterable(value.items()), kinds, strict=False)
-    items: Any = value if isinstance(value, (*_COLLECTIONS.values(),)) else ()
-    return zip(items, kinds, strict=False)
-
-
-@functools.lru_cache(maxsize=1024)
-def _field_types(cls: Any) -> dict[str, Any]:
-    if hasattr(cls, "model_construct"):
-        return {name: field.annotation for name, field in cls.model_fields.items()}
-    try:
-        return typing.get_type_hints(cls)
-    except NameError:  # then all its fields count as open
-        return {}
-
-
-def _fields_of(value: Any) -> dict[str, Any]:
-    names = (*(field_names(type(value)) or ()), *(getattr(value, "model_extra", None) or ()))
-    return {name: getattr(value, name) for name in names}
-
-
 def _zone_of(value: object) -> str:
     """Return the name of the time zone of a datetime, whose plain form has only the offset."""
     zone = value.tzinfo if isinstance(value, datetime) else None
@@ -204,39 +180,55 @@ def _zone_of(value: object) -> str:
 
 
 def split(value: Any) -> tuple[Any, Any]:
-    """Return the plain form and the shape of a value; raises as `to_plain` does."""
+    """Return the plain form and the shape of a value, None if it is plain; raises as `to_plain`."""
     cls = type(value)
     if cls in SCALARS:
-        return value, None
-    if field_names(cls) is not None:
-        fields = {name: split(each) for name, each in _fields_of(value).items()}
-        fields |= _split_private(value)
-        shapes = {name: shape for name, (_, shape) in fields.items() if shape}
-        given = (sorted(value.model_fields_set),) if hasattr(cls, "model_construct") else ()
-        plain = {name: each for name, (each, _) in fields.items()}
-        return plain, (qualified_name(cls), shapes, *given)
+        return (
+            (hex(value), ("hex", None)) if cls is int and value.bit_length() > 63 else (value, None)
+        )
+    if field_defaults(cls) is not None:
+        return _split_object(value)
     if isinstance(value, dict):
         pairs = [(split(key), split(item)) for key, item in value.items()]
-        return {k[0]: v[0] for k, v in pairs}, (
-            _mapping_name(value),
-            [(k[1], v[1]) for k, v in pairs],
-        )
+        shapes: list[Any] = [(k[1], v[1]) for k, v in pairs]
+        is_plain = cls is dict and not any(map(any, shapes))
+        return {k[0]: v[0] for k, v in pairs}, None if is_plain else (_mapping_name(value), shapes)
     for name, collection in _COLLECTIONS.items():
         if isinstance(value, collection):
             items = list(map(split, value))
-            return tuple(plain for plain, _ in items), (name, [shape for _, shape in items])
+            shapes = [shape for _, shape in items]
+            is_plain = name == "list" and not any(shapes)
+            return tuple(plain for plain, _ in items), None if is_plain else (name, shapes)
     if zone := _zone_of(value):
         return to_plain(value), ("zone", zone)
+    if library := http_values.library_of(cls):
+        return http_values.split(value), ("http", library)
     return to_plain(value), (qualified_name(cls), None)
 
 
-def _split_private(value: Any) -> dict[str, tuple[Any, Any]]:
-    """Split the private attributes of a model, which its validators will not compute again."""
-    found = {}
+def _split_object(value: Any) -> tuple[Any, Any]:
+    cls, is_model = type(value), hasattr(value, "model_construct")
+    found = fields_of(value)
+    if not is_model:  # with what its constructor has computed
+        found |= {
+            n: e
+            for n, e in getattr(value, "__dict__", {}).items()
+            if not hasattr(cls, n) and not n.startswith("__")
+        }
+    fields = {name: split(each) for name, each in found.items()}
     for name, each in (getattr(value, "__pydantic_private__", None) or {}).items():
-        with suppress(TypeError):  # such as a connection, which no model stores
-            found[name] = split(each)
-    return found
+        with suppress(TypeError):  # such as a connection, which the model makes anew
+            fields[name] = split(each)
+    shapes = {name: shape for name, (_, shape) in fields.items() if shape}
+    plain = {name: each for name, (each, _) in fields.items()}
+    if not is_model:
+        return plain, (qualified_name(cls), shapes)
+    name, given = qualified_name(_generic(cls)["origin"] or cls), sorted(value.model_fields_set)
+    return plain, (name, shapes, given, *_parameter_names(cls))
+
+
+def _parameter_names(model: type) -> list[str]:
+    return list(map(qualified_name, _generic(model)["args"]))
 
 
 def _mapping_name(value: dict[Any, Any]) -> str:
@@ -257,6 +249,10 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     name, inner, *given = shape
     if name == "zone":
         return from_plain(plain, datetime).astimezone(ZoneInfo(inner))
+    if name == "hex":
+        return int(plain, 16)
+    if name == "http":
+        return http_values.join(plain, inner)
     if name in _MAPPINGS:
         pairs = zip(plain.items(), inner, strict=True)
         items = {join(k, ks, likely): join(v, vs, likely) for (k, v), (ks, vs) in pairs}
@@ -269,27 +265,50 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
         return from_plain(plain, cls)
     fields = {key: join(each, inner.get(key), likely) for key, each in plain.items()}
     if hasattr(cls, "model_construct"):
-        return _model(cls, fields, set(*given) if given else None)
+        parameters = tuple(find_class(each, likely=likely) for each in given[1:])
+        if parameters and all(parameters) and cls.__pydantic_generic_metadata__["parameters"]:
+            cls = cls[parameters]
+        elif parameters:  # such as a TypeVar, which the annotation may have too
+            same = (e for e in likely if _generic(e).get("origin") is cls)
+            cls = next((e for e in same if _parameter_names(e) == given[1:]), cls)
+        return _model(cls, fields, set(given[0] if given else fields))
     return _instance(cls, fields)
 
 
-def _model(cls: Any, fields: dict[str, object], given: set[str] | None) -> object:
+def _model(cls: Any, fields: dict[str, object], given: set[str]) -> object:
     private = {name: fields.pop(name) for name in cls.__private_attributes__ if name in fields}
-    is_complete = fields.keys() >= cls.model_fields.keys()
-    made = cls.model_construct(_fields_set=given, **fields) if is_complete else cls(**fields)
-    for name, value in private.items():
-        setattr(made, name, value)
+    if cls.model_config.get("table"):  # SQLModel, whose constructor validates nothing
+        return cls(**fields)
+    own = {}
+    for name, field in cls.model_fields.items():
+        if name not in fields and field.is_required():
+            raise LookupError(f"{cls.__name__} has the new field {name}, which needs a default")
+        own[name] = (
+            fields.pop(name) if name in fields else field.get_default(call_default_factory=True)
+        )
+    made = cls.__new__(cls)
+    extra = fields if cls.model_config.get("extra") == "allow" else None
+    state = {"__dict__": dict(own), "__pydantic_fields_set__": given & {*own, *(extra or ())}}
+    made.__setstate__(state | {"__pydantic_extra__": extra, "__pydantic_private__": None})
+    if private.keys() < cls.__private_attributes__.keys():
+        made.model_post_init(None)
+        vars(made).update(own)
+    if private:
+        object.__setattr__(
+            made, "__pydantic_private__", (made.__pydantic_private__ or {}) | private
+        )
     return made
 
 
 def _instance(cls: Any, fields: dict[str, object]) -> object:
     if (names := field_names(cls)) is None:
         raise TypeError(f"{qualified_name(cls)} is not a data class")
-    is_complete = fields.keys() >= set(names)
-    fields = {name: fields[name] for name in names if name in fields}
-    if not is_complete or issubclass(cls, tuple | msgspec.Struct):
-        return cls(**fields)
-    made = object.__new__(cls)  # as msgspec does it: not all fields are arguments of `__init__`
-    for name, value in fields.items():
-        object.__setattr__(made, name, value)
+    own = {name: fields[name] for name in names if name in fields}
+    if issubclass(cls, tuple):
+        return cls(**own)
+    is_struct = issubclass(cls, msgspec.Struct)
+    # Only a constructor knows the defaults of new fields; what it changes is set back.
+    made = cls(**own) if is_struct or len(own) < len(names) else object.__new__(cls)
+    for name, value in (fields if hasattr(made, "__dict__") and not is_struct else own).items():
+        (msgspec.structs.force_setattr if is_struct else object.__setattr__)(made, name, value)
     return made

@@ -1,5 +1,8 @@
 """Hashes of arguments that are the same in every process."""
 
+from datetime import date
+from uuid import UUID
+
 import msgspec
 
 from coord.workers.app.arguments import to_plain
@@ -11,20 +14,13 @@ _pack = msgspec.msgpack.Encoder().encode
 
 
 class Digester:
-    """Hashes arguments.
-
-    Attributes:
-        opaque: the objects without a plain form in the last arguments, such as connections. They
-            are other ones at each replay, so only their class counts.
-    """
+    """Hashes times, the items of sets, and what earlier versions have recorded."""
 
     def __init__(self) -> None:
-        self.opaque: list[object] = []
         self._pack = msgspec.msgpack.Encoder(enc_hook=self._plain, order="deterministic").encode
 
     def digest(self, arguments: object) -> bytes:
         """Return the hash of some arguments; b"" if there is none."""
-        self.opaque = []
         try:
             return short_hash(self._canonical(arguments))
         except Exception:  # noqa: BLE001 - arguments of steps need not be encodable
@@ -34,7 +30,6 @@ class Digester:
         try:
             return _sorted_plain(found) if is_of_pydantic(type(found)) else to_plain(found)
         except TypeError:
-            self.opaque.append(found)
             return type(found).__name__
 
     def _canonical(self, value: object) -> bytes:
@@ -72,6 +67,8 @@ def digest_of(arguments: object) -> bytes:
 
 def state_of(found: object) -> bytes:
     """Return a hash of the numbers and texts among the attributes of an object."""
+    if isinstance(found, str | int | float | date | UUID):  # from a default factory
+        return digest_of(found)
     names = [*getattr(found, "__dict__", ()), *getattr(type(found), "__slots__", ())]
     values = (getattr(found, name, None) for name in names)
     return digest_of([each for each in values if isinstance(each, _SCALARS)])

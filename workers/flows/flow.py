@@ -27,7 +27,6 @@ from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.loop import Loop
 from coord.workers.flows.messages import Answer, Limit, decode_answer
-from coord.workers.flows.ordered_sets import with_stable_arguments
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Begin,
@@ -68,11 +67,11 @@ class Flow(FlowBase):
     def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call a function, unless its result is recorded; then record that and return it.
 
-        The result is converted as that of a job, by the annotation of the function. A step that
-        fails is tried again with the attempts and the backoff of the job.
+        The result is restored without validation; one that cannot be kept suspends the job.
+        A step that fails is tried again with the attempts and the backoff of the job.
 
         Raises:
-            StepFailed: its last attempt has failed, or its result cannot be kept.
+            StepFailed: its last attempt has failed.
             Misuse: the function has no name; see `options`.
         """
         result: R = self._drive(self._step(Step(function, args, kwargs, PLAIN)))
@@ -100,7 +99,7 @@ class Flow(FlowBase):
         """Continue after a time of up to ten years, counted from when the function first came here.
 
         The arguments are added up. If the sum is negative, the time has already come. A `key`
-        identifies the sleep in place of its length.
+        tells the sleep from one that directly follows it.
 
         Raises:
             Misuse: the duration is invalid.
@@ -215,8 +214,7 @@ class Flow(FlowBase):
 
         Args:
             start: the first position.
-            kind: the type of positions, such as `list[Page]`. By default, the class of `start`;
-                the items of containers are then returned in plain form.
+            kind: the type of positions, such as `list[Page]`. By default, they keep their classes.
         """
         position: R = self._drive(self._saved(start, kind))
         return position
@@ -237,13 +235,13 @@ class Flow(FlowBase):
     def conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
         """See DurableContext."""
         self._open(declared, self._on_flow_message)
-        body = with_stable_arguments(body)
         self._thread = threading.get_ident()
         self._answers: dict[int, Answer] = {}
         self._answered = threading.Event()
         self._last_write = 0
         try:
             self._drive(self._replay.load())
+            body = self._replay.with_arguments(body)
             self._running.report_start()
             result, error = self._run(body)
             self._drive(self._replay.conclude(error))
@@ -322,12 +320,10 @@ class Flow(FlowBase):
     def _do(self, effect: Effect) -> object:
         match effect:
             case Turn():
-                if self._replay.run.journal.is_urgent:
+                if self._replay.run.journal.must_send:
                     self._post()
-            case Begin() | Race() | Linger():
+            case Begin() | Settled() | Race() | Linger():
                 pass  # these concern other tasks
-            case Settled():
-                return True
             case Flush():
                 self._post()
                 if self._last_write:

@@ -28,6 +28,7 @@ class Journal:
     was at some earlier moment.
 
     Attributes:
+        is_held: whether no change is urgent yet, because the replay may still leave its journal.
         is_urgent: whether unsent changes must be sent now; others wait for the next write.
         has_progressed: whether this run has completed anything.
         acts: what people have done to the job.
@@ -38,6 +39,7 @@ class Journal:
         self.records: dict[str, Record] = {}
         self.acts: list[JournalLine] = []
         self.is_urgent = False
+        self.is_held = True
         self.has_progressed = False
         self.log_bytes = 0
         self._unsent: dict[str, tuple[Change, ...]] = {}
@@ -54,6 +56,16 @@ class Journal:
     def has_unsent(self) -> bool:
         """Whether there are changes that are not sent yet."""
         return bool(self._unsent)
+
+    @property
+    def must_send(self) -> bool:
+        """Whether unsent changes are to be sent now."""
+        return self.is_urgent and not self.is_held
+
+    def discard(self) -> None:
+        """Never send the changes so far; the run must end."""
+        self._unsent.clear()
+        self.has_progressed = self._is_progress_unsent = False
 
     def restore(self, name: str, record: Record) -> None:
         """Add a record that the store has."""
@@ -77,7 +89,7 @@ class Journal:
         record = self.numbered(record)
         self.amend(name, record, *beside)
         self.is_urgent |= not is_lazy
-        if record.is_final and record.kind not in (Kind.NOW, Kind.RANDOM):
+        if record.is_final and record.kind not in (Kind.NOW, Kind.REMOVAL, Kind.ARGUMENTS):
             self.has_progressed = self._is_progress_unsent = True
         return record
 
@@ -127,7 +139,7 @@ class Journal:
 
     def lines(self) -> tuple[JournalLine, ...]:
         """Return the last records and acts for people, oldest first."""
-        shown = (each for each in self.records.items() if each[1].kind is not Kind.ENDING)
+        shown = (each for each in self.records.items() if each[1].is_shown)
         last = heapq.nlargest(LINES_KEPT, shown, key=lambda each: each[1].order)
         lines = [line_of(name, record) for name, record in reversed(last)]
         if self.acts:

@@ -10,6 +10,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import misuse
+from coord.workers.flows.identity import Hasher
 from coord.workers.flows.loop_syntax import carried_variables, loops_around
 from coord.workers.flows.ordered_sets import in_stable_order
 from coord.workers.flows.replay.calls import Strand
@@ -53,10 +54,11 @@ class _Rounds(Generic[T]):
             self._loops.check_items(loop, digest_of((items.start, items.step)))
             return loop, iter(items[loop.round :])  # type: ignore[arg-type]
         left = iter(in_stable_order(items) if isinstance(items, set | frozenset) else items)
-        digest = b""
+        digest = former = b""
         for item in itertools.islice(left, loop.round):
-            digest = digest_of((digest, item))
-        self._loops.check_items(loop, digest)
+            digest = _with_item(digest, item)
+            former = digest_of((former, item)) if loop.is_legacy else b""
+        self._loops.check_items(loop, digest, former)
         return loop, _hashed(loop, left)
 
     def _save(self, loop: OpenLoop) -> Effects[None]:
@@ -76,9 +78,13 @@ class _Rounds(Generic[T]):
                     )
 
 
+def _with_item(digest: bytes, item: object) -> bytes:
+    return digest_of((digest, Hasher().parts({"": item})))
+
+
 def _hashed(loop: OpenLoop, items: Iterator[T]) -> Iterator[T]:
     for item in items:
-        digest = digest_of((loop.progress.items, item))  # before the round can change the item
+        digest = _with_item(loop.progress.items, item)  # before the round can change the item
         yield item
         loop.progress.items = digest
 

@@ -1,7 +1,6 @@
-"""Reads the loop statements of an application. Without its source, none is found."""
+"""Reads the loops and calls of an application. Without its source, none is found."""
 
 import ast
-import dis
 import functools
 import linecache
 from collections.abc import Iterator, Sequence
@@ -19,6 +18,18 @@ def loops_around(code: CodeType, line: int) -> list[LoopNode]:
 def has_loop_between(code: CodeType, first_line: int, last_line: int) -> bool:
     """Tell whether a loop statement begins within some lines of a function."""
     return any(first_line <= each.lineno <= last_line for each in _loops(code.co_filename, code))
+
+
+@functools.lru_cache(maxsize=256)
+def sources_of_call(code: CodeType, line: int) -> list[ast.AST]:
+    """Return the calls in a line, and what the function has assigned to the variables in them."""
+    tree = _parse("".join(linecache.getlines(code.co_filename)))
+    nodes = [e for e in ast.walk(tree) if code.co_firstlineno <= getattr(e, "lineno", 0) <= line]
+    calls = [e for e in nodes if isinstance(e, ast.Call) and line <= (e.end_lineno or 0)]
+    used = {name.id for each in calls for name in _names(each)}
+    assignments = sorted((e for e in nodes if isinstance(e, ast.Assign)), key=lambda e: e.lineno)
+    last = {name.id: each.value for each in assignments for name in _assigned(each)}
+    return [*calls, *(last[name] for name in sorted(used & last.keys()))]
 
 
 def lines_of(loop: LoopNode) -> range:
@@ -128,12 +139,3 @@ def _parse(source: str) -> ast.Module:
         return ast.parse(source)
     except SyntaxError:  # the file has changed since it was imported
         return ast.parse("")
-
-
-@functools.lru_cache(maxsize=256)
-def next_variable(code: CodeType, offset: int) -> str:
-    """Return the variable that a function assigns next after an instruction; "" if none."""
-    for each in dis.get_instructions(code):
-        if each.offset > offset and each.opname.startswith("STORE_"):
-            return str(each.argval[0] if isinstance(each.argval, tuple) else each.argval)
-    return ""

@@ -1,8 +1,7 @@
 """Sets that every process iterates in the same order, so that a replay repeats a loop over one."""
 
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from functools import partial
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -36,13 +35,6 @@ def in_stable_order(items: Iterable[Any]) -> list[Any]:
     found = list(items)
     is_sortable = set(map(type, found)) in ({str}, {int})
     return sorted(found) if is_sortable else sorted(found, key=digest_of)
-
-
-def with_stable_arguments(call: Callable[[], Any]) -> Callable[[], Any]:
-    """Return a call of a job function with a stable order in the sets among its arguments."""
-    assert isinstance(call, partial)
-    flow, *args = call.args
-    return partial(call.func, flow, *with_stable_sets(args), **with_stable_sets(call.keywords))
 
 
 def with_stable_sets(value: Any) -> Any:

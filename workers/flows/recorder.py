@@ -47,8 +47,10 @@ from coord.workers.flows.messages import (
     decode_question,
     encode,
 )
+from coord.workers.flows.records import SUSPENDED
 from coord.workers.flows.running_steps import RunningSteps
-from coord.workers.jobs.durable import NOTES, FlowKeys, Mark, decode_act, marked, to_undo
+from coord.workers.flows.suspensions import indexing
+from coord.workers.jobs.durable import NOTES, RECORDS, FlowKeys, Mark, decode_act, marked, to_undo
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
 from coord.workers.jobs.lookup import JobStatus, find_all
@@ -265,7 +267,9 @@ class Recorder:
     def _write(self, held: Held, mark: Mark, write: Write, then: Callable[[], None]) -> None:
         conduct = self.conduct(held)
         keys = conduct.keys
-        writing = _Writing(_last_puts([_operation(keys, each) for each in write.changes]), then)
+        steps = [_operation(keys, each) for each in write.changes]
+        steps += [indexing(keys, e.value) for e in write.changes if e.name == RECORDS + SUSPENDED]
+        writing = _Writing(_last_puts(steps), then)
         job = held.job if mark == conduct.mark else marked(held.job, mark)
         conduct.mark = mark
         if write.is_progress and held.attempt > 1:

@@ -23,9 +23,12 @@ UNDOING = "@undoing"  # the record that the function has failed or was cancelled
 SUSPENDED = "@suspended"  # exists while the function waits for a fix
 RESOLUTIONS = "@resolved."
 DETACHED = -1  # the position of a call that cleaned up after a failed attempt
-RETIRED = -2  # the position of a call that a release has removed
+RETIRED = -2  # the position of a call that version 0.4.0 has found to be removed
+PASSED = -3  # the position of an old record that the code had stopped coming to
+ARGUMENTS = "@arguments"  # those of the job that were validated at its start
 POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
+UNKEPT_NOTE = "its result cannot be kept"
 SHARED_CRASH_NOTE = "its process has died with other jobs in it"
 ENDINGS = "@ending."
 NOTHING = msgspec.msgpack.encode(None)
@@ -49,7 +52,9 @@ class Kind(IntEnum):
     TIMEOUT = 12  #: a timer of asyncio that calls back, as that of `asyncio.timeout`
     SUSPENSION = 13  #: why the function cannot continue with this release
     RESOLUTION = 14  #: how a person has resolved an ambiguous call
-    RANDOM = 15  #: a UUID or a random number
+    RANDOM = 15  #: a UUID or a random number, in version 0.4.0
+    REMOVAL = 16  #: `flow.removed`, in a job that has never made that call
+    ARGUMENTS = 17
 
 
 class Status(IntEnum):
@@ -88,13 +93,17 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         occurrence: its number among identical calls of its task; 0 if version 0.3.0 wrote it.
         position: its place among all calls of its task; a fraction if a release has inserted it.
         hint: further evidence of its identity: the state of a step's objects that have no plain
-            form, the call site of a wait, or what a loop must know when it resumes. For a
-            suspension, the possible resolutions; for a draw, whether it has a seed of its own.
+            form, the length of a timeout, or what a loop must know when it resumes. For a
+            suspension, the possible resolutions.
         types: the shape of its value if that needs one, or the exception of a failed step.
         keyed_function: the qualified name of the function of a step that has a key.
-        constants: for a wait, hashes of the constants in the calling code and of their order.
+        constants: only version 0.4.0 has written it.
         has_mutated: whether the arguments of a step have changed while it ran.
         log: the end of what the attempts of a step have printed and logged, stored like `error`.
+        format: that of journals when it was written; 0 before format 3.
+        parts: a hash of each argument.
+        alias: the name that it goes by since a person has given it to another call.
+        cause: for a suspension, what all jobs share that are suspended for the same reason.
     """
 
     kind: Kind
@@ -123,6 +132,25 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     constants: bytes = b""
     has_mutated: bool = False
     log: str = ""
+    format: int = 0
+    parts: dict[str, bytes] = {}
+    alias: str = ""
+    cause: str = ""
+
+    @property
+    def is_legacy(self) -> bool:
+        """Whether version 0.3.0 or 0.4.0 has written it."""
+        return not self.format
+
+    @property
+    def shape(self) -> bytes:
+        """The shape of its value. An answer of version 0.4.0 has left that of the former one."""
+        return b"" if self.by and self.is_legacy else self.types
+
+    @property
+    def is_shown(self) -> bool:
+        """Whether it tells people anything."""
+        return self.kind not in (Kind.ENDING, Kind.REMOVAL, Kind.ARGUMENTS)
 
     @property
     def is_final(self) -> bool:
@@ -131,8 +159,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
 
     @property
     def is_unreadable(self) -> bool:
-        """Whether the last replay could not convert its value to the annotated type."""
-        return self.note.startswith(UNREADABLE_NOTE)
+        """Whether the last replay could not restore its value."""
+        return self.note.startswith((UNREADABLE_NOTE, UNKEPT_NOTE))
 
 
 encode_record = msgspec.msgpack.Encoder().encode

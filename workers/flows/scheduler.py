@@ -60,6 +60,8 @@ class Scheduler:
         self._racing_calls = 0  # those that are not timeouts
         self._numbers = itertools.count()
         self._beginning: list[asyncio.Future[None]] = []
+        self._settling: list[asyncio.Future[None]] = []
+        self._patience: asyncio.TimerHandle | None = None
         self._waits: dict[asyncio.Future[bool], Wait] = {}
         self._stirs = 0
         self._stirred = asyncio.Event()
@@ -126,10 +128,23 @@ class Scheduler:
             return len(self._tasks) == 1 and not task.owes_cancel
         return True
 
-    @property
-    def is_settled(self) -> bool:
-        """Whether no task awaits anything but the flow or other tasks."""
-        return not any(each.is_busy for each in self._tasks)
+    async def settled(self) -> None:
+        """Wait until the journal is replayed, or no task can come to any more of its records."""
+        if not self._settling:
+            self._patience = self._loop.call_later(GRACE_S, self._lose_patience)
+        self._settling.append(settled := self._loop.create_future())
+        await settled
+
+    def _lose_patience(self) -> None:
+        self._patience = None
+        self._stirred.set()
+
+    def _is_settled(self) -> bool:
+        if not self._run.matcher.due:
+            return True
+        busy = [each for each in self._tasks if (each.is_own or each.creator) and each.is_busy]
+        is_working = self.working or self._run.early_calls or any(e.awaits_thread for e in busy)
+        return not (is_working or (busy and self._patience))
 
     async def turn(self, order: int) -> None:
         """Wait until the call with the record of this order may return."""
@@ -262,6 +277,10 @@ class Scheduler:
         if _release_first(self._turns):
             return True
         beginning, self._beginning = self._beginning, []
+        if self._settling and not beginning and self._is_settled():
+            beginning, self._settling = self._settling, []
+            if self._patience is not None:
+                self._patience.cancel()
         for begun in beginning:
             if not begun.done():
                 begun.set_result(None)
@@ -317,6 +336,8 @@ class Scheduler:
                 task.abort()
             await asyncio.gather(*tasks, return_exceptions=True)
         self._tasks.clear()
+        if self._patience is not None:
+            self._patience.cancel()
 
 
 def _caller_knows_cancel() -> bool:

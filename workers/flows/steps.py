@@ -3,9 +3,9 @@
 import functools
 import inspect
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
-from types import FunctionType
+from types import CodeType, FunctionType, MethodType
 from typing import Any, TypedDict
 
 import attrs
@@ -17,7 +17,8 @@ from coord.workers.app.arguments import Hints, from_plain, signature_of, to_plai
 from coord.workers.app.context import DurableContext
 from coord.workers.app.function import JobType
 from coord.workers.child_protocol import sendable
-from coord.workers.flows.source import OURS, qualified_name
+from coord.workers.flows.identity import READ
+from coord.workers.flows.source import OURS, callers, calling_frame, qualified_name
 from coord.workers.jobs.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
 from coord.workers.jobs.job import RESULT_BYTES_MAX, Backoff
 from coord.workers.jobs.names import check_name
@@ -141,12 +142,8 @@ class Step:
 
     @property
     def distinct_name(self) -> str:
-        """Its qualified name; for a lambda, which shares that, also the names that it uses."""
-        function = _inner(self.function)
-        if inspect.isfunction(function) and function.__name__ == "<lambda>":
-            code = function.__code__
-            return f"{self.qualified_name}{code.co_names + code.co_freevars}"[-NAME_CHARS_MAX:]
-        return self.qualified_name
+        """Its qualified name; "" for a lambda, which shares that with others."""
+        return "" if self.qualified_name.endswith("<lambda>") else self.qualified_name
 
     def may_read_key(self, objects: list[object]) -> bool:
         """Tell whether it may read `flow.key`, given its arguments without a plain form."""
@@ -158,40 +155,58 @@ class Step:
         if names_key or self.options.lazy:
             return names_key
         if code is not None and code.co_freevars:
-            objects = objects + _closure(inspect.unwrap(function))
+            objects = [*objects, *closure_of(inspect.unwrap(function)).values()]
         return any(map(_holds_flow, objects))
 
     def note_key_read(self) -> None:
         """Remember that its function reads `flow.key`, by whatever way it has found the flow."""
         _key_readers.add(self.qualified_name)
 
-    def bound(self) -> tuple[list[object], list[object]]:
-        """Return what its function is bound to: values that are arguments, and other objects."""
-        if _is_bare(self.function):
-            return [], []
-        function, values, objects = self.function, list[object](), list[object]()
-        while isinstance(function, functools.partial):
-            values += (function.args, function.keywords)
-            function = function.func
-        held: list[object] = []
-        if inspect.ismethod(function) and not isinstance(function.__self__, type):
-            held.append(function.__self__)
-        elif inspect.isfunction(function) and function.__name__ == "<lambda>":
-            held += function.__defaults__ or ()
-            held += _closure(function)
-        for each in held:  # steps may change a mutable one, which a replay does not
-            (values if _is_immutable(each) else objects).append(each)
-        return values, objects
-
     @property
-    def named_arguments(self) -> dict[str, object]:
-        """Its arguments by the names of their parameters, or else by their numbers."""
-        function = self.function
-        code = getattr(function, "__code__", None)
-        names = code.co_varnames[inspect.ismethod(function) : code.co_argcount] if code else ()
-        if len(names) < len(self.args):
-            names = (*names, *map(str, range(len(names) + 1, len(self.args) + 1)))
-        return dict(zip(names, self.args, strict=False)) | self.kwargs
+    def arguments(self) -> dict[str, object]:
+        """Its arguments by the names and in the order of their parameters, or else by number."""
+        function, args, kwargs = self.function, self.args, self.kwargs
+        while isinstance(function, functools.partial):
+            args, kwargs = (*function.args, *args), function.keywords | kwargs
+            function = function.func
+        names, positional = _parameters(function)
+        given = names[: min(len(args), positional)]
+        if kwargs and not kwargs.keys().isdisjoint(given):  # a decorator takes other ones
+            given = ()
+        numbers = map(str, range(len(given) + 1, len(args) + 1))
+        found = dict(zip((*given, *numbers), args, strict=True))
+        if kwargs:
+            found |= {name: kwargs[name] for name in (*names, *sorted(kwargs)) if name in kwargs}
+        return found
+
+    def defaults(self, names: Iterable[str]) -> dict[str, object]:
+        """Return the default, or `...`, of each parameter and of those names that `**` takes."""
+        function = _defined(self.function)
+        if (code := getattr(function, "__code__", None)) is None:
+            return {}
+        taken = [
+            *_parameters(function)[0],
+            *(names if code.co_flags & inspect.CO_VARKEYWORDS else ()),
+        ]
+        return dict.fromkeys(taken, ...) | _defaults(function)
+
+    def held(self, body: CodeType | None) -> tuple[dict[str, object], list[object]]:
+        """Return what it gets without being passed it: values that count as arguments, and objects.
+
+        These are the object of a method, and what an inner function reads from the functions that
+        are running, of which `body` is the outermost. The scopes around those are like globals.
+        """
+        function = _inner(self.function)
+        if inspect.ismethod(function):
+            owner = function.__self__  # steps may change a mutable one, which a replay does not
+            if isinstance(owner, type):
+                return {}, []
+            return ({"self": owner}, []) if is_immutable(owner) else ({}, [owner])
+        values: dict[str, object] = {}
+        if "<l" in getattr(function := _defined(function), "__qualname__", ""):
+            running = [each.f_code for each in callers(calling_frame())] + ([body] if body else [])
+            _read_variables(function, running, values, self.arguments)
+        return values, []
 
     @property
     def fits_signature(self) -> bool:
@@ -224,11 +239,61 @@ class Step:
         return _hints(function).declared("return")
 
 
-def _closure(function: object) -> list[object]:
-    values: list[object] = []
-    with suppress(ValueError):  # a variable has no value yet
-        values += (cell.cell_contents for cell in getattr(function, "__closure__", None) or ())
+def _read_variables(
+    function: Any, running: list[CodeType], values: dict[str, object], given: Container[str]
+) -> None:
+    """Add what an inner function reads to `values`, including what its own helpers read."""
+    if (code := getattr(function, "__code__", None)) is None:
+        return
+    scope = code.co_qualname.rpartition("<locals>.")[0]
+    owners = [each for each in running if code.co_qualname.startswith(f"{each.co_qualname}.<l")]
+    is_outside = not owners and any(e.co_qualname.startswith(f"{scope}<locals>.") for e in running)
+    if is_outside:
+        return
+    own = {name for each in owners for name in each.co_cellvars}
+    defaults = {name: each for name, each in _defaults(function).items() if name not in given}
+    for name, value in (closure_of(function) | defaults).items():
+        # Of a function that a factory has returned, only what cannot change.
+        if READ + name not in values and (
+            name in own or ((name in defaults or not owners) and is_immutable(value))
+        ):
+            is_helper = type(value) is FunctionType
+            values[READ + name] = None if is_helper else value
+            if is_helper and "<l" in value.__qualname__:  # type: ignore[attr-defined]
+                _read_variables(value, running, values, ())
+
+
+def closure_of(function: object) -> dict[str, object]:
+    """Return the variables of outer functions that a function uses."""
+    values: dict[str, object] = {}
+    for at, cell in enumerate(getattr(function, "__closure__", None) or ()):
+        with suppress(ValueError):  # it has no value yet
+            values[function.__code__.co_freevars[at]] = cell.cell_contents  # type: ignore[attr-defined]
     return values
+
+
+def _defined(function: Any) -> Any:
+    """Return the function below partials, decorators and `@app.job`."""
+    if _is_bare(function):
+        return function
+    function = _inner(function)
+    return inspect.unwrap(function.function if isinstance(function, JobType) else function)
+
+
+def _parameters(function: Any) -> tuple[tuple[str, ...], int]:
+    """Return the names of the parameters of a function, and how many can be given by position."""
+    if (code := getattr(_defined(function), "__code__", None)) is None:
+        return (), 0
+    first = type(function) is MethodType
+    names = code.co_varnames[first : code.co_argcount + code.co_kwonlyargcount]
+    return names, max(code.co_argcount - first, 0)
+
+
+def _defaults(function: Any) -> dict[str, object]:
+    code = function.__code__
+    names = reversed(code.co_varnames[: code.co_argcount])
+    found = dict(zip(names, reversed(function.__defaults__ or ()), strict=False))
+    return found | (function.__kwdefaults__ or {})
 
 
 def _holds_flow(found: object) -> bool:
@@ -241,7 +306,8 @@ def _is_bare(function: object) -> bool:
     return type(function) is FunctionType and not vars(function) and function.__name__ != "<lambda>"
 
 
-def _is_immutable(value: object) -> bool:
+def is_immutable(value: object) -> bool:
+    """Tell whether a value is hashed by its contents."""
     try:
         hash(value)
     except TypeError:

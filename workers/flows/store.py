@@ -18,6 +18,7 @@ from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import seal
+from coord.workers.errors import UnknownJob
 from coord.workers.flows.errors import NotMendable
 from coord.workers.flows.history import HistoryEntry, entry_of
 from coord.workers.flows.records import (
@@ -34,9 +35,11 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.redo import reopen, rewind_state
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
+from coord.workers.flows.suspensions import SuspendedGroup, suspended_groups, suspended_jobs
 from coord.workers.flows.values import Values
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import (
     ACTS,
     RECORDS,
@@ -48,7 +51,7 @@ from coord.workers.jobs.durable import (
     mark_of,
     signal_name,
 )
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JOURNAL_FORMAT, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
 from coord.workers.jobs.role_fallback import if_permitted, send
@@ -137,7 +140,7 @@ class FlowView:
         return [name for name, record in self.records.items() if record.order >= first]
 
     def _is_shown(self, name: str) -> bool:
-        return self.records[name].kind is not Kind.ENDING
+        return self.records[name].is_shown
 
 
 class FlowStore:
@@ -198,7 +201,7 @@ class FlowStore:
         return [
             entry_of(view.found.name, name, record, self._codecs)
             for name, record in view.records.items()
-            if record.kind is not Kind.ENDING
+            if record.is_shown
         ]
 
     async def saved(self, job_id: JobId | str, kind: Any = Any) -> Any:
@@ -215,10 +218,8 @@ class FlowStore:
         saved = (record for record in records if record.attempts)  # not in their first round
         last = max(saved, key=lambda record: record.order, default=None)
         try:
-            return (
-                None
-                if last is None
-                else self._values.decode(last.value, kind, b"" if kind is Any else last.types)
+            return last and self._values.decode(
+                last.value, kind, b"" if kind is Any else last.types
             )
         except BadValue as error:
             raise Misuse(f"the position of {job_id}: {error}", ErrorCode.INVALID_OPTION) from None
@@ -271,6 +272,8 @@ class FlowStore:
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
             changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
             changes += rewind_state(FlowKeys(self._places, view.found.id), view.records, some)
+            if SUSPENDED in some:
+                changes.append(ops.delete(FlowKeys(self._places, view.found.id).suspended))
             is_last = len(some) == len(names)
             what = f"redo from {short_name(names[0])}" if is_last else ""
             if await self._change(view, changes, what, by):
@@ -315,8 +318,9 @@ class FlowStore:
                 raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
             stored = seal(self._codecs, packed)
             answered = msgspec.structs.replace(
-                record, status=Status.DONE, value=stored, error="", note="", is_fatal=False,
-                by=author(self._jobs.site, by), ended_unix_ms=self._jobs.site.timer.now_unix_ms(),
+                record, status=Status.DONE, value=stored, types=b"", error="", note="",
+                is_fatal=False, by=author(self._jobs.site, by),
+                ended_unix_ms=self._jobs.site.timer.now_unix_ms(),
                 order=record.order if record.is_final else _next_order(view),
             )  # fmt: skip
             put = ops.put(self._records(view) + name.encode(), encode_record(answered))
@@ -339,9 +343,61 @@ class FlowStore:
             NotMendable: the job does not wait for such a decision, or not for this one.
             UnknownJob: the job is unknown, or no longer known.
         """
+        await self._resolve(job_id, choice, by)
+
+    @recorded("job", is_rare=True)
+    async def resolve_all(
+        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ""
+    ) -> int:
+        """Decide like `resolve`, also for all jobs of the function that have the same cause.
+
+        Returns:
+            How many jobs continue.
+
+        Raises:
+            NotMendable: as for `resolve`; or some of the others were running, and only they are
+                not decided.
+            UnknownJob: the job is unknown, or no longer known.
+        """
+        site, first = self._jobs.site, JobId.parse(job_id)
+        like = await self._resolve(first, choice, by)
+        assert like is not None
+        count, running = 1, list[JobId]()
+
+        async def decide(job: JobId) -> bool:
+            try:
+                return await self._resolve(job, choice, by, like) is not None
+            except NotMendable:
+                running.append(job)
+            except UnknownJob:
+                pass  # it has ended meanwhile
+            return False
+
+        for queue in await self._jobs.queues():
+            async for page in suspended_jobs(site, queue):
+                alike = [job for job, each in page.items() if job != first and _is_like(each, like)]
+                count += sum(await with_each(alike, decide))
+        if running:
+            raise NotMendable(
+                f"{count} jobs continue, but {len(running)} were running; repeat this for "
+                f"{running[0]}"
+            )
+        return count
+
+    async def suspended(self, queue: str = "") -> list[SuspendedGroup]:
+        """Return the suspended jobs of a queue or of all by cause, the largest group first."""
+        queues = [queue] if queue else await self._jobs.queues()
+        return await suspended_groups(self._jobs.site, queues)
+
+    async def _resolve(
+        self, job_id: JobId | str, choice: str, by: str, like: Record | None = None
+    ) -> Record | None:
+        """Return the suspension that was decided; None if it is no longer `like` another."""
         for _ in range(TRIES_MAX):
             view, site = await self._mendable(job_id), self._jobs.site
-            suspension = view.records.get(SUSPENDED)
+            suspension = view.suspension
+            if like and not (suspension and _is_like(suspension, like)):
+                return None
             name = suspension and decode_value(suspension.value)
             if suspension is None or not name:
                 raise NotMendable(f"job {job_id} is not suspended at an ambiguous call")
@@ -349,11 +405,11 @@ class FlowStore:
                 raise NotMendable(f"{choice!r} does not resolve job {job_id}: {suspension.note}")
             record = Record(
                 Kind.RESOLUTION, Status.DONE, _next_order(view), site.timer.now_unix_ms(),
-                line=suspension.line, by=author(site, by), note=choice,
+                line=suspension.line, by=author(site, by), note=choice, format=JOURNAL_FORMAT,
             )  # fmt: skip
             put = ops.put(self._records(view) + name.encode(), encode_record(record))
             if await self._change(view, [put], f"resolve {choice}", by):
-                return
+                return suspension
         raise Contended
 
     def _records(self, view: FlowView) -> bytes:
@@ -387,6 +443,10 @@ async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, 
         records = (decode_record(kv.value) if kv else None for kv in kvs)
         return {job: record.line for job, record in zip(ids, records, strict=True) if record}
     return {}
+
+
+def _is_like(one: Record, other: Record) -> bool:
+    return (one.function, one.cause, one.hint) == (other.function, other.cause, other.hint)
 
 
 def _next_order(view: FlowView) -> int:

@@ -18,29 +18,33 @@ from coord.workers.app.context import Retry
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.codecs.sealing import seal, unseal
+from coord.workers.flows import http_values
 from coord.workers.flows.classes import (
     SCALARS,
     UNIONS,
     classes_in,
+    conforms,
     field_names,
     find_class,
-    has_changed_field,
-    has_lost_class,
-    has_untyped_part,
     join,
     mark_unset,
     split,
-    unset_fields,
 )
 from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.ordered_sets import with_stable_sets
+from coord.workers.flows.records import Record
+from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.source import qualified_name
 from coord.workers.flows.steps import BadValue, check_size, decode_value, message_of, pack_value
 
 ARGUMENTS_MAX = 10
 ARGUMENT_BYTES_MAX = 200
 ERROR_BYTES_MAX = 64 * 1024  # for the fields of an exception
-_UNSET = "unset"  # begins a shape that has only `unset_fields`; the annotation gives the classes
+ERROR_BODY_BYTES_MAX = 32 * 1024  # of an HTTP response among them
+# The shape of a value begins with one of these, or is b"" if its annotation restores it. Those of
+# version 0.4.0 are only compressed.
+_FITTING, _UNFITTING = b"f", b"u"  # whether the value had the classes of its annotation
+_UNSET = "unset"  # begins a shape of version 0.4.0 that lists only the unset fields of models
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
 
@@ -50,58 +54,66 @@ log = logging.getLogger("coord.workers")
 class Values:
     """Encodes and decodes for the function `job`, with the codecs of its application."""
 
-    def __init__(self, codecs: Codecs | None, job: str) -> None:
+    def __init__(self, codecs: Codecs | None, job: str, *, is_lenient: bool = False) -> None:
+        self._is_lenient = is_lenient
         self._codecs = codecs
         self._job = job
         self.hides_errors = codecs is not None and codecs.covers_output
 
-    def encode(self, value: object) -> bytes:
-        """Return a value as it is stored.
+    def encode_as(self, value: object, kind: Any) -> tuple[bytes, bytes]:
+        """Return a value as it is stored, and its shape; `kind` is its annotation.
 
         Raises:
-            BadValue: it has no plain form, or is too large.
+            BadValue: it cannot be restored, or is too large.
             StorageUnavailable: see Codec.
         """
-        return self._seal(pack_value(value))
-
-    def encode_as(self, value: object, kind: Any) -> tuple[bytes, bytes]:
-        """Return a value as it is stored, and its shape if `kind` would not restore its classes.
-
-        Raises:
-            BadValue, StorageUnavailable: as `encode`; or it is not of that type.
-        """
-        packed = pack_value(value)
-        if kind is Any or (type(value) is kind and kind in SCALARS):
-            return self._seal(packed), b""
-        if _is_restored(value, packed, kind):
-            unset = unset_fields(value)
-            shape = zlib.compress(_pack((_UNSET, unset))) if unset else b""
-            return self._seal(packed, len(shape)), shape
+        is_small = type(value) in SCALARS and (type(value) is not int or abs(value) < 2**63)
+        if (is_small and (kind is Any or type(value) is kind)) or (
+            self._is_lenient and kind is Any
+        ):
+            return self._seal(pack_value(value)), b""
+        if self._is_lenient and not conforms(value, kind):
+            with suppress(BadValue):
+                value = decode_value(pack_value(value), checkable(kind))
         try:
             packed, shape = _shaped(value, kind)
         except BadValue as error:
-            if _is_vague(kind) or not _has_own_classes(value, packed, kind):
+            if _is_vague(kind) or not conforms(value, kind):
                 raise
-            # The step has had its effect, and the annotated parts of its result are complete.
-            log.warning(
-                "%s: a %s is kept in plain form: %s", self._job, type(value).__name__, error
-            )
-            return self._seal(packed), b""
+            decode_value(packed := pack_value(value), kind)  # as for a model with a connection
+            name, shape = type(value).__name__, b""
+            log.warning("%s: a %s is kept in plain form: %s", self._job, name, error)
         return self._seal(packed, len(shape)), shape
 
     def decode(self, stored: bytes, kind: Any = Any, shape: bytes = b"") -> Any:
-        """Return a stored value as the type `kind`.
+        """Return a stored value; it is converted to `kind` if it has no shape, or that is new.
 
         Raises:
-            BadValue: it is of another type.
+            BadValue: it cannot be restored, or is of another type.
             Undecodable, StorageUnavailable: see Codec.
         """
         packed = unseal(self._codecs, stored)
-        if shape:
-            return with_stable_sets(_joined(packed, shape, kind))
-        if kind is Any or (type(kind) is type and kind in SCALARS):
+        if not shape and (kind is Any or (type(kind) is type and kind in SCALARS)):
             return decode_value(packed, kind)
-        return with_stable_sets(_converted(packed, kind))
+        try:
+            value = _joined(packed, shape, kind) if shape else _converted(packed, kind)
+        except BadValue:
+            if not shape.startswith(_FITTING) or _is_vague(kind):
+                raise
+            value = _converted(packed, kind)  # a release has renamed the class
+        if shape.startswith(_FITTING) and not conforms(value, kind):
+            value = _converted(packed, kind)
+        return with_stable_sets(value)
+
+    def changed_fields(self, record: Record, call: Call, name: str) -> list[str]:
+        """Return the fields in which an argument differs from its summary, if that tells."""
+        with suppress(*UNREADABLE_VALUE, msgspec.DecodeError, KeyError):
+            old = _unpack(unseal(self._codecs, record.arguments))[name]
+            new = _unpack(_pack(_summary(value := call.arguments[name])))
+            if isinstance(old, dict) and isinstance(new, dict):
+                fields = field_names(type(value)) or ()
+                return [f"{name}.{each}" for each in fields if old.get(each) != new.get(each)]
+        return []
 
     def summarize(self, arguments: Mapping[str, object]) -> bytes:
         """Return arguments for people to read, each of them cut short; b"" without any."""
@@ -139,7 +151,13 @@ class Values:
             if name.startswith("__"):
                 continue
             try:
-                packed = _pack(split(getattr(error, name)))
+                library = http_values.library_of(type(value := getattr(error, name)))
+                if library:
+                    packed = _pack(
+                        (http_values.split(value, ERROR_BODY_BYTES_MAX), ("http", library))
+                    )
+                else:
+                    packed = _pack(split(value))
                 join(*_unpack(packed))
             except Exception as cause:  # noqa: BLE001 - such as for a response or a socket
                 fault = f"it has no plain form ({type(cause).__name__})"
@@ -160,7 +178,8 @@ class Values:
         """
         names, fields = _unpack(unseal(self._codecs, stored))
         # The body cannot name a class of a module that only the step imports.
-        name = next((each for each in names if each.partition(":")[0] in sys.modules), None)
+        known = (e for e in names if e.partition(":")[0] in sys.modules or find_class(e, Exception))
+        name = next(known, None)
         if name is None:
             return failed
         try:
@@ -194,6 +213,8 @@ def can_be_kept(kind: Any) -> bool:
     is_simple_class = type(kind) is type and kind.__bases__ == (object,)
     if not is_simple_class or kind in SCALARS or kind.__module__ == "builtins":
         return True
+    if http_values.library_of(kind):
+        return True
     hooks = ("__index__", "__float__", "__get_pydantic_core_schema__", "item")
     if type.__subclasses__(kind) or any(hasattr(kind, each) for each in hooks):
         return True
@@ -207,41 +228,23 @@ def _is_vague(kind: Any) -> bool:
     return is_variable or checkable(kind) is Any
 
 
-def _is_restored(value: object, packed: bytes, kind: Any) -> bool:
-    """Tell whether an annotation suffices to restore a value."""
-    if _is_vague(kind) or has_untyped_part(value, kind):
-        return False
-    return _has_own_classes(value, packed, kind, and_fields=True)
-
-
-def _has_own_classes(value: object, packed: bytes, kind: Any, *, and_fields: bool = False) -> bool:
-    is_mentioned = not set(type(value).__mro__).isdisjoint(classes_in(kind))
-    is_data = field_names(type(value)) is not None
-    try:
-        restored = decode_value(packed, kind)
-    except BadValue:
-        if is_data and is_mentioned and type(value) is not kind:  # as for an abstract base
-            return False
-        raise
-    is_converted = is_data and not is_mentioned and isinstance(kind, type)
-    is_changed = and_fields and has_changed_field(value, restored)
-    return is_converted or not (is_changed or has_lost_class(value, restored))
-
-
 def _shaped(value: object, kind: Any) -> tuple[bytes, bytes]:
     """Return a packed value and its shape; raise BadValue unless they restore it."""
     try:
         plain, tree = split(value)
-        packed, shape = _pack(plain), zlib.compress(_pack(tree))
+        packed, shape = _pack(plain), zlib.compress(_pack(tree)) if tree else b""
     except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
         raise BadValue(message_of(error)) from None
-    _joined(packed, shape, kind)
+    shape = (_FITTING if conforms(value, kind) else _UNFITTING) + shape
+    if tree:
+        _joined(packed, shape, kind)
     return packed, shape
 
 
 def _joined(packed: bytes, shape: bytes, kind: Any) -> Any:
     try:
-        tree = _unpack(zlib.decompress(shape))
+        shape = shape[1:] if shape.startswith((_FITTING, _UNFITTING)) else shape
+        tree = _unpack(zlib.decompress(shape)) if shape else None
         if tree and tree[0] == _UNSET:
             return mark_unset(_converted(packed, kind), tree[1])
         return join(_unpack(packed), tree, tuple(classes_in(kind)))

@@ -1,4 +1,4 @@
-"""The chore that wakes durable functions: when a signal has come, or their jobs have ended.
+"""The chore that wakes durable functions: for a signal, the end of their jobs, or a new release.
 
 It has an election of its own, among the workers that have durable functions. So it costs other
 applications nothing, and also works while a worker of an older version is the steward. A function
@@ -17,14 +17,20 @@ from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
-from coord.workers.jobs.durable import decode_awaited, job_under, signal_name
+from coord.workers.flows.suspensions import suspended_jobs
+from coord.workers.jobs.durable import FlowKeys, decode_awaited, job_under, signal_name
 from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.lookup import find_all
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move, wake
 from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_KEYS = 1_000
+# Suspended jobs are replayed when the workers change, as those may bring a fix: after the first
+# pause, so that several changes count as one, and not again before the second.
+CHANGE_SETTLES_MS, REPLAYS_APART_MS = 1_000, 10_000
 
 
 class WakeChore:
@@ -38,7 +44,9 @@ class WakeChore:
     async def run(self, term: Tenure) -> None:
         """Wake functions until cancelled."""
         waker = _Waker(term, JobStore(term.client, term.places, self._timer))
-        await first_of(waker.follow_signals(), waker.follow_jobs(), waker.work())
+        await first_of(
+            waker.follow_signals(), waker.follow_jobs(), waker.follow_workers(), waker.work()
+        )
 
 
 class _Waker:
@@ -109,6 +117,43 @@ class _Waker:
                     break
         self._completed[parent] = kv
         self._news.set()
+
+    async def follow_workers(self) -> None:
+        timer, known = self._store.site.timer, None
+        async with Mirror(self._term.client, self._places.workers) as workers:
+
+            def living() -> set[int]:
+                return {kv.create_revision for kv in workers.keys.values()}
+
+            while True:
+                while living() == known:
+                    await workers.change()
+                await timer.until(timer.now_unix_ms() + CHANGE_SETTLES_MS)
+                known = living()
+                if await self._wake_suspended():
+                    await timer.until(timer.now_unix_ms() + REPLAYS_APART_MS)
+
+    async def _wake_suspended(self) -> bool:
+        """Wake all suspended jobs; return whether there were any."""
+        has_any = False
+        for queue in await self._store.queues():
+            async for page in suspended_jobs(self._store.site, queue):
+                if page:
+                    has_any = True
+                    await make_moves(self._term, await self._replays(queue, list(page)))
+        return has_any
+
+    async def _replays(self, queue: str, jobs: list[JobId]) -> list[Move]:
+        places, moves = self._places, list[Move]()
+        is_limited = bool((await self._term.client.get(places.queue(queue).limit)).kvs)
+        for job, found in zip(jobs, await find_all(self._store.site, jobs), strict=True):
+            if found is None or found.ending is not None:  # version 0.4.0 has ended it
+                asleep = places.queue(queue).later + job.item.encode()
+                entry = FlowKeys(places, job).suspended
+                moves.append(Move((ops.missing(asleep),), (ops.delete(entry),)))
+            elif found.job is not None and found.state is State.LATER:
+                moves.append(wake(places, job, found.kv, found.job, queue_limited=is_limited))
+        return moves
 
     async def work(self) -> None:
         while True:

@@ -64,7 +64,7 @@ def mark_of(job: Job, version: int = 1) -> Mark:
 
 
 def _format_of(job: Job) -> int:
-    return JOURNAL_FORMAT if f"{FLOW_FORMAT}{JOURNAL_FORMAT}" in job.args else 1
+    return next((n for n in range(JOURNAL_FORMAT, 1, -1) if f"{FLOW_FORMAT}{n}" in job.args), 1)
 
 
 def marked(job: Job, mark: Mark) -> Job:
@@ -221,6 +221,11 @@ class FlowKeys:
         """The record that exists while it waits for a fix."""
         return self.prefix + RECORDS.encode() + b"@suspended"
 
+    @property
+    def suspended(self) -> bytes:
+        """Its entry in the index of such jobs."""
+        return self.places.queue(self.id.queue).suspended + self.id.item.encode()
+
     def holder(self, unique: str) -> bytes:
         """Return the entry by which its unique key finds it after an ending."""
         return self.places.holders(unique) + self.id.item[1:].encode()
@@ -239,7 +244,7 @@ class FlowKeys:
         prefixes = [self.prefix, self.streams, self.children] + (
             [self.signals, self.starts] if signals else []
         )
-        keys = (self.awaited, self.undo)
+        keys = (self.awaited, self.undo, self.suspended)
         return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
 
     def ending(self, job: Job, ending: JobOutcome, lease: int) -> list[TxnOp]:
@@ -263,6 +268,8 @@ class FlowKeys:
             ]
         else:
             steps = [] if is_forwarding else [*self.forgetting()]
+        if is_dead or is_kept or is_forwarding:
+            steps.append(ops.delete(self.suspended))
         if is_forwarding:
             steps.append(ops.put(self.places.forwards_of(job.unique) + self.id.encode()))
         if job.unique and (is_dead or is_kept):

@@ -38,6 +38,7 @@ class ErrorGroup(msgspec.Struct, frozen=True):
         first_unix_ms, last_unix_ms: when the first and the last of them failed.
         sample: the id of the last.
         origin: the file, function and statement that raised the error; "" if unknown.
+        suspended: the number of durable jobs that wait for a fix; such a group has no others.
     """
 
     id: str
@@ -50,6 +51,7 @@ class ErrorGroup(msgspec.Struct, frozen=True):
     last_unix_ms: int
     sample: str
     origin: str = ""
+    suspended: int = 0
 
 
 async def error_groups(site: Site, queue: str = "") -> list[ErrorGroup]:

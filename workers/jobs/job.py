@@ -30,7 +30,7 @@ NOT_INLINE = b"\xc1"
 NOT_KEPT = "(not kept:"  # starts what stands in place of such an argument
 DAY_MS = 86_400_000
 FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
-JOURNAL_FORMAT = 2  # 1 is that of version 0.3.0
+JOURNAL_FORMAT = 3  # 1 is that of version 0.3.0, and 2 that of 0.4.0
 FLOW_FORMAT = f"{FLOW}.format"  # with a number: keeps workers away that would misread the journal
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted in its group
 

@@ -8,6 +8,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     queue/Q/parked/ITEM        waits for a limit or a suitable worker     value: Job
     queue/Q/done/ITEM          how it ended, under a lease for its time   value: Ending
     queue/Q/dead/ITEM          has failed for good, can be replayed       value: Job
+    queue/Q/suspended/ITEM     a durable job that waits for a fix          value: Record
     queue/Q/shut/WHY           the queue is closed while such a key exists: pause, gate-NAME
     queue/Q/pauser             the user who paused it
     queue/Q/limit              name of the limit that all jobs of the queue are under
@@ -110,6 +111,8 @@ class QueueKeys:
     """Endings of jobs."""
     dead: bytes = _under("dead/")
     """Dead jobs."""
+    suspended: bytes = _under("suspended/")
+    """Entries of durable jobs that wait for a fix."""
     shut: bytes = _under("shut/")
     """Reasons why the queue is closed."""
     pauser: bytes = _under("pauser")

@@ -37,6 +37,7 @@ class QueueView:
         oldest_item: the item that is claimed next; "" if no job is ready.
         revision: the revision at which all this was read.
         paused_by: the user who paused it; "" if unknown.
+        suspended: how many of its jobs are durable functions that wait for a fix.
     """
 
     name: str
@@ -46,6 +47,7 @@ class QueueView:
     oldest_item: str
     revision: int
     paused_by: str = ""
+    suspended: int = 0
 
 
 async def queues(site: Site) -> list[str]:
@@ -59,7 +61,7 @@ async def queues(site: Site) -> list[str]:
 async def view(site: Site, queue: str) -> QueueView:
     """Return one queue as it is now."""
     at = site.places.queue(check_name("queue", queue))
-    counted = (at.ready, at.held, at.later, at.parked, at.dead, at.done)
+    counted = (at.ready, at.held, at.later, at.parked, at.dead, at.done, at.suspended)
     reads: list[TxnOp] = [ops.get(place, prefix=True, count_only=True) for place in counted]
     reply = await site.client.txn(success=[*reads, *_details(at).values()])
     answers = iter(range_replies(reply))
@@ -129,6 +131,7 @@ def _view(
         oldest_item="".join(kv.key.removeprefix(at.ready).decode() for kv in kvs(at.ready)),
         revision=revision,
         paused_by="".join(_text(kv.value) for kv in kvs(at.pauser)),
+        suspended=counts.get(at.suspended, 0),
     )
 
 

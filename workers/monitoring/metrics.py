@@ -84,6 +84,8 @@ OF_WORKER: tuple[Metric[Worker], ...] = (
 OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
     Metric("coord_jobs", GAUGE, "Jobs of a queue, by state.", _by_state,
            labels=("queue", "state")),
+    Metric("coord_jobs_suspended", GAUGE, "Durable jobs that wait for a fix or a decision.",
+           lambda it: {queue.name: queue.suspended for queue in it.queues}, labels=("queue",)),
     Metric("coord_queue_oldest_ready_seconds", GAUGE,
            "How long the oldest ready job has waited.",
            lambda it: it.waiting_s, labels=("queue",)),

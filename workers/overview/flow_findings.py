@@ -18,14 +18,19 @@ REPLAYS_MANY = 1_000  # each passes all records, so their cost grows with the sq
 
 
 async def find_flow_findings(store: JobStore) -> tuple[Finding, ...]:
-    """Return the findings about the first durable jobs of a space."""
+    """Return the findings about all suspended jobs of a space, and its first other durable ones."""
     flows, found = FlowStore(store.client, store.places, store.site.timer), list[Finding]()
+    for group in await flows.suspended():
+        more = f", and so are {group.count - 1} more" if group.count > 1 else ""
+        text = f"{group.name} is suspended{more}; see coord job show {group.sample}"
+        found.append(warning(f"job {group.sample}", text, group.cause))
     ids = [job_id async for job_id in flows.ids(JOBS_LOOKED_AT + 1)]
     for job_id in ids[:JOBS_LOOKED_AT]:
         with suppress(UnknownJob):  # it has just ended
             found += flow_findings(await flows.view(job_id), store.site.timer.now_unix_ms())
     if ids[JOBS_LOOKED_AT:]:
-        found.append(note("durable functions", f"only the first {JOBS_LOOKED_AT} were looked at"))
+        text = f"only the first {JOBS_LOOKED_AT} were looked at for long waits and large journals"
+        found.append(note("durable functions", text))
     return tuple(found)
 
 
@@ -34,7 +39,10 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     about, name, job = f"job {view.found.id}", view.found.name, view.found.job
     see = f"see coord job show {view.found.id}"
     if suspension := view.suspension:
-        yield warning(about, f"{name} is suspended at {suspension.line}; {see}", suspension.note)
+        if not suspension.cause:  # version 0.4.0 has written it, and no entry of the index
+            yield warning(
+                about, f"{name} is suspended at {suspension.line}; {see}", suspension.note
+            )
         return
     for step, record in view.records.items():
         where = f"{short_name(step)} at {record.line}"

@@ -5,6 +5,7 @@ each function that has returned is replayed once more, and must make the same ca
 """
 
 import ast
+import inspect
 import os
 import random
 import sys
@@ -19,15 +20,18 @@ from typing import Any
 
 from coord.workers.app.context import body_here
 from coord.workers.codecs.chain import Codecs
-from coord.workers.flows.digests import digest_of
-from coord.workers.flows.loop_syntax import loops_around
+from coord.workers.flows.digests import digest_of, state_of
+from coord.workers.flows.loop_syntax import loops_around, sources_of_call
 from coord.workers.flows.ordered_sets import SortedFrozenSet, SortedSet
 from coord.workers.flows.records import Kind, Status, short_name
 from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.source import LIBRARIES, callers, calling_frame, line_text
+from coord.workers.flows.steps import closure_of
 from coord.workers.flows.tasks import FlowTask
 
 _CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
+_AROUND_STEPS = (StepCalls.step.__code__, StepCalls._with_mutation.__code__)  # before, after
 _PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
 _SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
 
@@ -41,6 +45,9 @@ class FlowInspector:
 
     def __init__(self) -> None:
         self._faults: dict[str, None] = {}
+        self._changed: dict[tuple[str, str, str], object] = {}
+        """By job, call and variable, the objects and cells that steps have changed."""
+        self._before: dict[tuple[str, str, str], object] = {}
 
     def raise_faults(self) -> None:
         """Raise NotDeterministic if anything was found since the last call."""
@@ -57,6 +64,8 @@ class FlowInspector:
                 self._note(name, frame, *source)
             elif event == "call" and frame.f_code is Run.match.__code__:
                 self._check_loops(name, frame)
+            elif event == "call" and frame.f_code in _AROUND_STEPS:
+                self._check_step(name, frame)
 
         before = sys.getprofile()
         if before is None or callable(before):  # else it is a profiler that cannot be restored
@@ -79,11 +88,35 @@ class FlowInspector:
         """Note a call within a loop over a set, which another process iterates in another order."""
         if matching.f_locals["call"].kind not in (Kind.STEP, Kind.ENQUEUE):
             return
-        for frame in callers(calling_frame()):
+        caller, given = calling_frame(), matching.f_locals["call"].arguments.values()
+        is_open = any(map(_may_be_shuffled, given))
+        for node in sources_of_call(caller.f_code, caller.f_lineno) if is_open else ():
+            if listing := _listing_of_set(node, caller):
+                line = line_text(caller.f_code.co_filename, listing.lineno)
+                self._faults[f"{name} passes on the order of a set at {line}; use sorted()"] = None
+        for frame in callers(caller):
             for loop in loops_around(frame.f_code, frame.f_lineno):
                 if isinstance(loop, ast.For) and _has_random_order(loop, frame):
                     line = line_text(frame.f_code.co_filename, loop.lineno)
                     self._faults[f"{name} loops over a set at {line}; use sorted()"] = None
+
+    def _check_step(self, name: str, frame: FrameType) -> None:
+        """Note what a step has changed, and a replay whose object lacks that change."""
+        call, step = frame.f_locals["call"], frame.f_locals["step"]
+        run = frame.f_locals["self"]._run
+        is_after = frame.f_code is not StepCalls.step.__code__
+        if call.strict is False or call.kind is not Kind.STEP:
+            return
+        for what, owner, state in _held_by(step.function):
+            key = (run.link.id, call.name, what)
+            if is_after:
+                if self._before.pop(key, state) != state and run.open_calls == 1:
+                    self._changed[key] = owner
+            elif self._changed.get(key, owner) is not owner:
+                lost = "which a replay does not repeat; return the change"
+                self._faults[f"in {name}, {call} changes {what}, {lost}"] = None
+            else:  # a generator is "called" again whenever it goes on
+                self._before.setdefault(key, state)
 
     def review(self, name: str, run: Run) -> None:
         """Note why a run waits for a fix, and what it has warned of."""
@@ -100,8 +133,9 @@ class FlowInspector:
             if each in first.called and each not in again.called
             if record.status is Status.DONE and record.kind is not Kind.ENDING
         ]
-        if again.differing:
-            what = f"calls {again.differing[0]} with other arguments"
+        found = again.rule.check(again.unrecorded) if again.unrecorded else None
+        if found and found.call:
+            what = f"differs, because {found.problem}"
         elif again.fault:
             what = f"is suspended, because {again.fault.partition('. Deploy')[0]}"
         elif again.unrecorded is not None and isinstance(other, BaseException):
@@ -118,27 +152,63 @@ class FlowInspector:
         self._faults[f"a replay of {name} {what}: {advice}"] = None
 
 
+def _held_by(function: Any) -> Iterator[tuple[str, object, object]]:
+    """Yield the object of a method, or the cells of a closure: a name, itself, and its state."""
+    if inspect.ismethod(function):
+        owner = function.__self__
+        path = getattr(sys.modules.get(type(owner).__module__), "__file__", None) or LIBRARIES[0]
+        if not path.startswith(LIBRARIES):  # the clients of libraries count their requests
+            attributes = vars(owner).values() if hasattr(owner, "__dict__") else ()
+            yield "its object", owner, (state_of(owner), [*map(digest_of, attributes)])
+    elif inspect.isfunction(function):
+        values, names = closure_of(function), function.__code__.co_freevars
+        for variable, cell in zip(names, function.__closure__ or (), strict=True):
+            yield f"`{variable}`", cell, id(values.get(variable))
+
+
+def _may_be_shuffled(value: object) -> bool:
+    """Tell whether an argument may show the order of a set; those of numbers have a stable one."""
+    if isinstance(value, list | tuple):
+        return any(type(each) not in (int, float) for each in value)
+    return type(value) not in (int, float, bool, type(None))
+
+
+def _listing_of_set(node: ast.AST, frame: FrameType) -> ast.expr | None:
+    """Return the part of an expression that visibly puts the items of a set into a sequence."""
+    match node:
+        case ast.Call(ast.Name("sorted" | "set" | "frozenset" | "len" | "sum" | "min" | "max")):
+            return None
+        case (
+            ast.Call(ast.Name("list" | "tuple") | ast.Attribute(attr="join"), [items])
+            | ast.ListComp(generators=[ast.comprehension(iter=items), *_])
+            | ast.Starred(items)
+        ) if _is_set(items, frame):
+            return node
+    return next(filter(None, (_listing_of_set(e, frame) for e in ast.iter_child_nodes(node))), None)
+
+
+def _is_set(node: ast.expr, frame: FrameType, *, is_operand: bool = False) -> bool:
+    match node:
+        case ast.Set() | ast.SetComp() | ast.Call(ast.Name("set" | "frozenset")):
+            return True
+        case ast.Call(ast.Name("enumerate" | "list" | "tuple"), [inner, *_]):
+            return _is_set(inner, frame)
+        case ast.BinOp(left):
+            return _is_set(left, frame, is_operand=True)
+        case ast.Name(name):
+            value = ChainMap(frame.f_locals, frame.f_globals).get(name)
+            is_sorted = isinstance(value, SortedSet | SortedFrozenSet) and not is_operand
+            return isinstance(value, set | frozenset) and not is_sorted
+        case _:
+            return False
+
+
 def _has_random_order(loop: ast.For, frame: FrameType) -> bool:
     """Tell whether a loop visibly goes through an ordinary set of anything but numbers or tasks."""
     variables = ChainMap(frame.f_locals, frame.f_globals)
-
-    def is_set(node: ast.expr, *, is_operand: bool = False) -> bool:
-        match node:
-            case ast.Set() | ast.SetComp() | ast.Call(ast.Name("set" | "frozenset")):
-                return True
-            case ast.Call(ast.Name("enumerate" | "list" | "tuple"), [inner, *_]):
-                return is_set(inner)
-            case ast.BinOp(left):
-                return is_set(left, is_operand=True)
-            case ast.Name(name):
-                value = variables.get(name)
-                is_sorted = isinstance(value, SortedSet | SortedFrozenSet) and not is_operand
-                return isinstance(value, set | frozenset) and not is_sorted
-            case _:
-                return False
-
     items = (variables.get(each.id) for each in ast.walk(loop.target) if isinstance(each, ast.Name))
-    return is_set(loop.iter) and not all(type(each) in (int, float, FlowTask) for each in items)
+    is_stable = all(type(each) in (int, float, FlowTask) for each in items)
+    return _is_set(loop.iter, frame) and not is_stable
 
 
 def _is_in_codec(frame: FrameType) -> bool:

@@ -52,7 +52,7 @@ def rows(view: FlowView, *, full: bool = False) -> list[Row]:
     ending = view.found.ending
     if not view.records and ending is not None:
         return [Row(line) for line in ending.journal]
-    shown = [each for each in view.records.items() if each[1].kind is not Kind.ENDING]
+    shown = [each for each in view.records.items() if each[1].is_shown]
     found = [_row(view, name, record) for name, record in shown[last]]
     acts = [act.line for act in view.acts]
     if view.cancel is not None:
@@ -181,7 +181,7 @@ def journal_lines(view: FlowView, *, full: bool = False) -> Iterator[str]:
 
 
 def _calls(view: FlowView) -> int:
-    return sum(each.kind is not Kind.ENDING for each in view.records.values())
+    return sum(each.is_shown for each in view.records.values())
 
 
 def _text(value: object, full: bool) -> str:

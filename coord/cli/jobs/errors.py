@@ -10,6 +10,7 @@ from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import NotDone
+from coord.workers.flows.suspensions import as_error_group, suspended_groups
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.error_groups import checked_groups, jobs_of
 from coord.workers.jobs.job import JobId
@@ -18,7 +19,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
 
 PAGE_JOBS = 1_000
-COLUMNS = ("id", "dead", "retrying", "function", "error", "first", "last", "sample")
+COLUMNS = ("id", "dead", "retrying", "suspended", "function", "error", "first", "last", "sample")
 
 
 @click.command(name="errors")
@@ -32,10 +33,11 @@ COLUMNS = ("id", "dead", "retrying", "function", "error", "first", "last", "samp
 async def errors(
     store: JobStore, form: Format, queue: str | None, retry: str, discard: str, wake: str, yes: bool
 ) -> None:
-    """Count the dead and retrying jobs of QUEUE or of all queues by their kind of error.
+    """Count the dead, retrying and suspended jobs of QUEUE or of all queues by kind of error.
 
     A kind is a function, the statement that raised the exception, and its message with # in place
     of numbers, paths and quoted names. `coord job show` prints the traceback of its sample.
+    For suspended jobs, it tells what helps, such as `coord job resolve SAMPLE new --all`.
 
     \b
     Example:
@@ -46,10 +48,12 @@ async def errors(
         raise click.UsageError("--retry, --discard and --wake are mutually exclusive")
     chosen = retry or discard or wake
     queue = chosen.partition(":")[0] if chosen else queue
-    groups = await checked_groups(store.site, [queue] if queue else await store.queues())
+    queues = [queue] if queue else await store.queues()
+    groups = await checked_groups(store.site, queues)
     if not chosen:
+        groups += map(as_error_group, await suspended_groups(store.site, queues))
         rows = [
-            (each.id, each.dead, each.retrying, each.name, each.text,
+            (each.id, each.dead, each.retrying, each.suspended, each.name, each.text,
              when(each.first_unix_ms), when(each.last_unix_ms), each.sample)
             for each in groups
         ]  # fmt: skip

@@ -1,11 +1,12 @@
 """`coord job`: submit, inspect, wait for, cancel and retry jobs."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import click
 
 from coord.cli.jobs import job_history
 from coord.cli.jobs.confirmation import YES, confirm
+from coord.cli.jobs.job_check import check
 from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
 from coord.cli.jobs.job_logs import logs
@@ -17,12 +18,14 @@ from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
 from coord.workers.flows.store import suspended_lines
+from coord.workers.flows.suspensions import suspended_jobs
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import first_jobs
-from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_all, find_surely
+from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines
@@ -58,6 +61,7 @@ def job() -> None:
 
 
 job.add_command(answer)
+job.add_command(check)
 job.add_command(codecs)
 job.add_command(logs)
 job.add_command(redo)
@@ -117,6 +121,7 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     type=click.IntRange(1),
     help="Only durable jobs that this version of their function has started.",
 )
+@click.option("--suspended", is_flag=True, help="Only durable jobs that wait for a fix.")
 @click.option(
     "--limit",
     type=click.IntRange(1),
@@ -136,6 +141,7 @@ async def list_(
     name: str | None,
     tag: str | None,
     version: int | None,
+    suspended: bool,
     limit: int,
     ids: bool,
     watch: bool,
@@ -160,7 +166,8 @@ async def list_(
         queues = [queue] if queue else await store.queues()
         jobs: list[JobStatus] = []
         for each in queues:
-            jobs += await first_jobs(store.site, each, wanted, limit - len(jobs), is_wanted)
+            first = _first_suspended if suspended else first_jobs
+            jobs += await first(store.site, each, wanted, limit - len(jobs), is_wanted)
             if len(jobs) == limit:
                 break
         _print_jobs(jobs, {} if ids else await suspended_lines(store.site, jobs), form, ids=ids)
@@ -260,6 +267,18 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
             print_json({"id": str(job_id), "deleted": True})
         else:
             click.echo(f"{job_id} deleted")
+
+
+async def _first_suspended(
+    site: Site, queue: str, states: Iterable[State], limit: int, wanted: Callable[[JobStatus], bool]
+) -> list[JobStatus]:
+    jobs: list[JobStatus] = []
+    async for page in suspended_jobs(site, queue):
+        found = filter(None, await find_all(site, [*page]) if page else ())
+        jobs += [each for each in found if each.state in states and wanted(each)]
+        if len(jobs) >= limit:
+            break
+    return jobs[:limit]
 
 
 def _print_jobs(

@@ -177,19 +177,35 @@ async def answer(
 @click.command(name="resolve")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("choice", type=click.Choice(["same", "new"]))
+@click.option(
+    "--all", "alike", is_flag=True, help="Decide all jobs that are suspended for the same cause."
+)
 @_BY
 @write_out()
 @with_job_store
 async def resolve(
-    store: JobStore, form: Format, job_id: JobId, choice: Literal["same", "new"], by: str
+    store: JobStore,
+    form: Format,
+    job_id: JobId,
+    choice: Literal["same", "new"],
+    by: str,
+    alike: bool,
 ) -> None:
-    """Continue a durable function that is suspended because a call may be a recorded one.
+    """Continue a durable function that is suspended because its code has left its journal.
 
-    `show` names both. With `same`, the call gets the recorded result; with `new`, it runs.
+    `show` names the call and the record. With `same`, the call gets the recorded result. With
+    `new`, the job follows the code: the call runs, or the records that it has missed are passed
+    over. `coord errors` lists the causes, each with the ID of a sample.
 
     \b
     Example:
         coord job resolve orders:5000000000000012a0000 same
+        coord job resolve orders:5000000000000012a0000 new --all
     """
-    await flows_of(store).resolve(job_id, choice, by=by)
-    _print(form, job_id, "continues", choice=choice)
+    if alike:
+        count = await flows_of(store).resolve_all(job_id, choice, by=by)
+        text = f"and {count - 1} more with its cause continue"
+        _print(form, job_id, text, choice=choice, count=count)
+    else:
+        await flows_of(store).resolve(job_id, choice, by=by)
+        _print(form, job_id, "continues", choice=choice)

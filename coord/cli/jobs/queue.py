@@ -22,7 +22,7 @@ from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import job_json, when
 
 COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
-COLUMNS = ("queue", *(state.label for state in COUNTED), "limit", "closed by")
+COLUMNS = ("queue", *(state.label for state in COUNTED), "suspended", "limit", "closed by")
 _PURGED = [state.value for state in State if state is not State.HELD]
 
 
@@ -52,6 +52,7 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
     """List all queues with their jobs by state, their limit, and what closes them.
 
     "done" includes cancelled and expired jobs whose record is still kept, but not dead jobs.
+    "suspended" are those of the later jobs that are durable functions and wait for a fix.
 
     \b
     Example:
@@ -85,6 +86,8 @@ async def show(store: JobStore, form: Format, name: str, watch: bool) -> None:
             return
         for state in COUNTED:
             click.echo(f"{state.label:9} {view.counts[state]}")
+        if view.suspended:
+            click.echo(f"suspended {view.suspended}")
         if view.limit:
             click.echo(f"limit     {view.limit}")
         for why, summary in sorted(view.shut.items()):
@@ -266,7 +269,8 @@ def _print_views(views: Sequence[QueueView], form: Format) -> None:
         for view in views
     ]
     if form is Format.TABLE:
-        print_table(COLUMNS, rows)
+        paired = zip(rows, views, strict=True)
+        print_table(COLUMNS, [(*row[:-2], view.suspended, *row[-2:]) for row, view in paired])
         return
     for row in rows:
         click.echo(" ".join(str(each) for each in row).rstrip())
@@ -276,6 +280,7 @@ def _view_json(view: QueueView) -> dict[str, Any]:
     return {
         "queue": view.name,
         "counts": {state.value: view.counts[state] for state in COUNTED},
+        "suspended": view.suspended,
         "limit": view.limit,
         "shut": view.shut,
         "revision": view.revision,

@@ -26,11 +26,13 @@ def main() -> int:
             case = shrink(case)
             _write(f"seed {seed} ({case.edit}): {play(case).reason}")
             _write(f"signals {case.signals}, cancel at {case.cancel_hour}, crashes {case.crashes}")
-            _write(function_source(case.old, case.is_async), f"\nfrom run {case.deploy_run}:")
-            _write(function_source(case.new, case.is_async), "\n")
-    _write(f"{'edit':10}", *(f"{each:>16}" for each in OUTCOMES))
+            _write(
+                function_source(case.releases[0], case.is_async), f"\nfrom run {case.deploy_run}:"
+            )
+            _write(function_source(case.releases[1], case.is_async), "\n")
+    _write(f"{'edit':14}", *(f"{each:>16}" for each in OUTCOMES))
     for edit, row in counts.items():
-        _write(f"{edit:10}", *(f"{row[each]:9}{row[each] / row.total():7.1%}" for each in OUTCOMES))
+        _write(f"{edit:14}", *(f"{row[each]:9}{row[each] / row.total():7.1%}" for each in OUTCOMES))
     return int(any(row["wrong"] for row in counts.values()))
 
 

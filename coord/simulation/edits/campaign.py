@@ -6,56 +6,60 @@ from typing import NamedTuple
 from attrs import evolve
 
 from coord.simulation.edits.model import Model
-from coord.simulation.edits.programs import Case, copy_of, walk
+from coord.simulation.edits.programs import HARMLESS, Case, copy_of, walk
 from coord.simulation.edits.worker import MemoryWorker
 
-OUTCOMES = ("right", "suspended", "suspended again", "wrong")
+OUTCOMES = ("right", "suspended", "wrong")
 RUNS_MAX = 500
 
 
 class Verdict(NamedTuple):
-    """One of OUTCOMES, and the reason for the last two."""
+    """One of OUTCOMES, and the reason for the last."""
 
     outcome: str
     reason: str = ""
 
 
 def play(case: Case) -> Verdict:
-    """Compare each run with the model. A suspended job gets its old code back."""
+    """Compare each run with the model, and with the check of its release.
+
+    A suspended job must have done nothing, and must go on when it gets its old release back.
+    """
     worker, model, delays = MemoryWorker(case), Model(case), Random(str(case.signals))
-    program, outcome, has_diverged = case.old, "right", False
-    worker.deploy(program)
+    (old, new), outcome = case.releases, "right"
+    worker.deploy(release := old)
     for run in range(RUNS_MAX):
-        if run == case.deploy_run and case.new != case.old:
-            worker.deploy(program := case.new)
-        state, calls = worker.run(), model.calls
-        stop_at = worker.last_probe if state == "suspended" else None
-        expected = model.run(program, worker.hour, stop_at)
-        if difference := _difference(worker, model, state, expected):
-            return Verdict("wrong", f"run {run}, hour {worker.hour}: {difference}")
-        if program is case.new and case.edit != "NameError":
-            has_diverged |= model.calls > calls
-        if state == "crashed":
-            continue
+        if run == case.deploy_run:
+            worker.deploy(release := new)
+        forecast, state = worker.check(), worker.run()
+        is_stopped = state == "suspended" and not worker.has_begun
+        expected = "suspended" if is_stopped else model.run(release, worker.hour)
+        reason = _difference(worker, model, state, expected)
+        if state == "suspended" and (release is old or case.edit in HARMLESS):
+            reason = reason or f"needlessly suspended: {worker.fault}"
+        # No check sees a mistake in code that the job has yet to come to.
+        is_unseen = worker.has_begun and worker.fault.startswith("NameError")
+        if (forecast.outcome == "suspended") != (state == "suspended" and not is_unseen):
+            reason = reason or f"{state} {worker.fault}, but the check says {forecast}"
+        if reason:
+            return Verdict("wrong", f"run {run}, hour {worker.hour}: {reason}")
         if state == "waiting":
             worker.hour = worker.wake_hour() + delays.choice((0, 0, 0, 3))
-        elif state != "suspended":
-            return Verdict(outcome)
-        elif program is case.new:
-            worker.deploy(program := case.old)
+        elif state == "suspended":
+            worker.deploy(release := old)
             outcome = "suspended"
-        else:  # once the new code has recorded calls, the way back is an edit as well
-            return Verdict("suspended again" if has_diverged else "wrong", worker.fault)
+        elif state != "crashed":
+            return Verdict(outcome)
     return Verdict("wrong", "it never ends")
 
 
 def _difference(worker: MemoryWorker, model: Model, state: str, expected: str) -> str:
     if worker.effects != model.effects:
         return f"steps {worker.effects}, expected {model.effects}"
-    for key, result in worker.results.items():
+    for key, result in worker.results.items() if state != "suspended" else ():
         if result != (right := model.results.get(key, "no return")):
             return f"call {key} returned {result}, expected {right}"
-    return "" if state == expected else f"{state}, expected {expected}"
+    return "" if state == expected else f"{state} {worker.fault}, expected {expected}"
 
 
 def shrink(case: Case) -> Case:

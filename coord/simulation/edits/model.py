@@ -1,9 +1,15 @@
-"""What a program should do. The model knows which statement is which, so it never has to guess."""
+"""What a program should do. The model knows which statement is which, so it never has to guess.
 
-from coord.simulation.edits.programs import DRAWS, LOOPS, WORK, Case, Statement
+It states the rule by itself: while a call of an earlier run has not been met again, nothing begins
+and nothing ends, unless it is marked.
+"""
+
+from collections import Counter
+
+from coord.simulation.edits.programs import DRAWS, LOOPS, WAITS, WORK, Case, Release, Statement
 
 Key = tuple[int, str]  # a site, and the items or rounds of the loops around it
-Probe = tuple[str, Key]
+Meaning = tuple[object, ...]  # a call, whatever release makes it
 OWN_VALUE = "its own value"  # of a draw: the same as before, and unlike that of any other
 
 
@@ -12,81 +18,110 @@ class _Stop(Exception):
 
 
 class Model:
-    """Interprets programs, and makes each call once."""
+    """Interprets programs, and makes each call once. `results` are those of the last run."""
 
     def __init__(self, case: Case) -> None:
         self.effects: list[str] = []
         self.results: dict[Key, object] = {}
-        self.deadlines: dict[Key, int] = {}
         self._signals = dict(case.signals)
         self._cancel_hour = case.cancel_hour
-        self._finished_rounds: set[Key] = set()
-        self._planned: set[Key] = set()
         self._crashes = case.crashes
-        self._charged: dict[Key, str] = {}
-        self._children: dict[Key, str] = {}
+        self._is_async = case.is_async
+        self._begun: dict[Meaning, None] = {}
+        self._ended: dict[Meaning, object] = {}
+        self._deadlines: dict[Meaning, int] = {}
+        self._finished_rounds: set[Key] = set()
+        self._charged: dict[Meaning, str] = {}
+        self._children: dict[Meaning, str] = {}
 
-    @property
-    def calls(self) -> int:
-        """A number that grows with each call that is begun."""
-        return len(self.results) + len(self.deadlines) + len(self._charged)
-
-    def run(self, program: list[Statement], hour: int, stop_at: Probe | None) -> str:
-        """Run a program as far as it gets, or to where the job was suspended; return its state."""
-        self._hour, self._stop_at = hour, stop_at
-        self._undos: dict[Key, Statement] = {}
+    def run(self, release: Release, hour: int) -> str:
+        """Run a program as far as it gets; return the state of the job."""
+        self._hour, self._setting, self.results = hour, release.setting, {}
+        self._unmet = set(self._begun)
+        self._undos: dict[Meaning, Statement] = {}
+        self._waits: Counter[Meaning] = Counter()
+        self._round: Key = (0, "")
         try:
-            self._block(program, "", "")
+            self._block(release.program, "", "")
         except _Stop as stop:
             state = str(stop)
         else:
             state = "done"
+        if state in ("done", "failed", "cancelled") and self._unmet:
+            return "suspended"
         if state in ("failed", "cancelled"):
-            if self._planned - self._undos.keys():
-                return "suspended"
             for each in reversed(self._undos.values()):
                 self._perform(each, "")
         return state
 
     def _block(self, block: list[Statement], items: str, rounds: str) -> None:
         for each in block:
-            key = each.site, items if each.kind in WORK else rounds
-            if self._stop_at == ("enter", key) or each.kind == "typo":
-                raise _Stop("suspended")
-            if each.kind == "fail":
-                raise _Stop("failed")
+            if each.kind in ("typo", "fail", "return"):
+                raise _Stop({"typo": "suspended", "fail": "failed", "return": "done"}[each.kind])
             if each.kind in LOOPS:
                 self._loop(each, items, rounds)
-            elif each.kind == "undo":
-                self._planned.add(key)
-                self._undos[key], self.results[key] = each, None
-            elif each.kind in DRAWS:
-                self.results[key] = OWN_VALUE
-            elif key not in self.results:
-                self.results[key] = self._call(each, key)
-            if self._stop_at == ("leave", key):
-                raise _Stop("suspended")
+            elif each.kind == "if":
+                self._block(each.body if each.number == self._setting else [], items, rounds)
+            else:
+                self._meet(each, items, rounds)
+
+    def _meaning(self, call: Statement, items: str) -> Meaning:
+        if call.kind in WORK:
+            name = call.key or (call.site if call.kind == "inner" else call.name)
+            return self._round, call.site, name, call.number, items
+        if call.mark == "added":
+            return self._round, call.site, items
+        # A wait is known by what it waits for, and by its order. Its time does not count.
+        name = call.kind if call.kind in ("sleep", "first") else call.name
+        self._waits[self._round, name] += 1
+        return self._round, name, self._waits[self._round, name]
+
+    def _meet(self, call: Statement, items: str, rounds: str) -> None:
+        meaning = self._meaning(call, items)
+        self._unmet.discard(meaning)
+        if call.mark == "removed":
+            return
+        if call.kind == "undo":
+            self._undos[meaning], self._ended[meaning] = call, None
+        elif meaning not in self._ended:
+            self._begin(is_marked=call.mark == "added", is_child=call.kind == "child")
+            self._begun[meaning] = None
+            self._ended[meaning] = self._call(call, meaning, items)
+        self.results[call.site, items if call.kind in WORK else rounds] = self._ended[meaning]
+
+    def _begin(self, *, is_marked: bool, is_child: bool = False) -> None:
+        if self._unmet and not is_marked:
+            raise _Stop("suspended")
+        is_cancelled = self._cancel_hour is not None and self._cancel_hour <= self._hour
+        # An added call runs even then, if the function must still come to its undos.
+        if is_cancelled and not self._unmet:
+            raise _Stop("cancelled")
+        self._begun |= dict.fromkeys(self._undos)
 
     def _loop(self, loop: Statement, items: str, rounds: str) -> None:
         for at, item in enumerate(loop.items):
-            if (loop.site, item) not in self._finished_rounds:
-                self._block(loop.body, items + item, f"{rounds}{at}")
+            if (loop.site, item) in self._finished_rounds:
+                continue
+            if loop.kind == "loop":
+                self._round = loop.site, item
+            self._block(loop.body, items + item, f"{rounds}{at}")
             if loop.kind == "loop" and item != loop.items[-1]:  # the last round is replayed
+                if self._unmet:
+                    raise _Stop("suspended")
                 self._finished_rounds.add((loop.site, item))
+                self._begun = {each: None for each in self._begun if each[0] != self._round}
 
-    def _call(self, call: Statement, key: Key) -> object:
-        is_cancelled = self._cancel_hour is not None and self._cancel_hour <= self._hour
-        if is_cancelled and self._planned <= self._undos.keys():
-            raise _Stop("cancelled")
+    def _call(self, call: Statement, meaning: Meaning, items: str) -> object:
         if call.kind == "idempotent":
-            return self._charge(call, key)
+            return self._charge(call, meaning, items)
         if call.kind == "child":
-            return self._child(call, key)
-        if call.kind in ("step", "failing"):
-            return self._perform(call, key[1])
+            return self._child(call, meaning, items)
         if call.kind == "gather":
-            return [self._perform(call, key[1] + side) for side in "<>"]
-        due = self.deadlines.setdefault(key, self._hour + call.number)
+            return [self._perform(call, items + side) for side in "<>"]
+        if call.kind not in WAITS:
+            effect = self._perform(call, items)
+            return OWN_VALUE if call.kind in DRAWS else effect
+        due = self._deadlines.setdefault(meaning, self._hour + call.number)
         names = {"sleep": "", "first": "xy"}.get(call.kind, call.name)
         for hour, name in sorted(self._signals.items()):
             if name in names and hour <= min(due, self._hour):
@@ -96,19 +131,19 @@ class Model:
             raise _Stop("waiting")
         return None
 
-    def _charge(self, call: Statement, key: Key) -> str:
-        if key not in self._charged:
-            self._charged[key] = self._perform(call, key[1])
+    def _charge(self, call: Statement, meaning: Meaning, items: str) -> str:
+        if meaning not in self._charged:
+            self._charged[meaning] = self._perform(call, items)
             if len(self._charged) in self._crashes:
                 raise _Stop("crashed")
-        return self._charged[key]
+        return self._charged[meaning]
 
-    def _child(self, call: Statement, key: Key) -> str:
-        if key not in self._children:
-            self._children[key] = self._perform(call, key[1])
-        if self._hour < self.deadlines.setdefault(key, self._hour + 1):
+    def _child(self, call: Statement, meaning: Meaning, items: str) -> str:
+        if meaning not in self._children:
+            self._children[meaning] = self._perform(call, items)
+        if self._hour < self._deadlines.setdefault(meaning, self._hour + 1):
             raise _Stop("waiting")
-        return self._children[key]
+        return self._children[meaning]
 
     def _perform(self, call: Statement, items: str) -> str:
         self.effects.append(f"{call.name}({call.number}{items})")

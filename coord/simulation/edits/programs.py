@@ -5,14 +5,17 @@ from random import Random
 
 from attrs import Factory, define, evolve, frozen
 
+SPELLINGS = ("module", "keywords", "defaults", "wrapped", "locals")
+HARMLESS = ("none", *SPELLINGS, "longer wait", "marked add", "marked remove")
+UNCHANGED_CODE = ("setting", "data", "set order")
 EDITS = (
-    "none", "add", "remove", "move", "rename", "arguments", "set order", "NameError", "swap waits",
-    "move+args", "new key",
+    *HARMLESS, *UNCHANGED_CODE, "add", "remove", "move", "rename", "arguments", "NameError",
+    "swap waits", "move+args", "new key", "return",
 )  # fmt: skip
 FUNCTIONS = ("Cars.book", "Hotels.book", "Bank.charge", "Mail.send")
-STEPS = ("step", "failing", "idempotent")  # the last passes `flow.key` on, and may crash
-WORK = (*STEPS, "undo", "gather", "child")
-DRAWS = ("uuid", "random")
+STEPS = ("step", "inner", "failing", "idempotent")  # the last passes `flow.key` on, and may crash
+DRAWS = ("uuid", "random")  # each is passed to a step
+WORK = (*STEPS, *DRAWS, "undo", "gather", "child")
 WAITS = ("sleep", "wait", "first", "timeout")
 LOOPS = ("loop", "set")
 
@@ -21,7 +24,8 @@ LOOPS = ("loop", "set")
 class Statement:
     """One statement. `site` identifies it across edits, and the replay never sees it.
 
-    `name` is a function or a signal, and `number` an argument or a time in hours.
+    `name` is a function or a signal, and `number` an argument or a time in hours. The body of an
+    "if" runs while the setting equals its number. `mark` is "added" or "removed".
     """
 
     site: int
@@ -31,6 +35,17 @@ class Statement:
     items: str = ""
     body: list["Statement"] = Factory(list)
     key: str = ""
+    mark: str = ""
+
+
+@frozen
+class Release:
+    """A program, how it is spelt, and its setting. With `reads_data`, its numbers are not code."""
+
+    program: list[Statement]
+    spelling: str = ""
+    setting: int = 0
+    reads_data: bool = False
 
 
 @frozen
@@ -48,6 +63,13 @@ class Case:
     signals: dict[int, str]
     cancel_hour: int | None
     crashes: tuple[int, ...] = ()
+
+    @property
+    def releases(self) -> tuple[Release, Release]:
+        """The old one and the new one."""
+        reads_data, spelling = self.edit in UNCHANGED_CODE, self.edit * (self.edit in SPELLINGS)
+        new = Release(self.new, spelling, int(self.edit == "setting"), reads_data)
+        return Release(self.old, reads_data=reads_data), new
 
 
 def walk(block: list[Statement]) -> Iterator[tuple[list[Statement], Statement]]:
@@ -68,10 +90,12 @@ def draw_case(seed: int) -> Case:
     while True:
         generator = _Generator(random)
         old = [generator.statement(0) for _ in range(random.randint(3, 7))]
+        if edit == "setting":
+            generator.add_branches(old)
         waits = sum(each.kind in WAITS for _, each in walk(old))
         new = copy_of(old)
         generator.edit(new, edit)
-        if waits and (new != old or edit == "none"):
+        if waits and (new != old or edit in ("none", "setting", *SPELLINGS)):
             break
     end = [Statement(0, "fail")] if random.random() < 0.3 else []
     signals = {random.randint(1, 40): random.choice("xy") for _ in range(random.randint(0, 5))}
@@ -104,12 +128,25 @@ class _Generator:
         key = f"key{site}" if kind in STEPS and random.random() < 0.15 else ""
         return Statement(site, kind, name, self._uses[name], key=key)
 
+    def add_branches(self, program: list[Statement]) -> None:
+        at = self._random.randint(0, len(program) - 1)
+        for setting in self._random.choice(((0,), (1,), (0, 1))):
+            body = [self.statement(2) for _ in range(self._random.randint(1, 2))]
+            body += [Statement(-2 - setting, "return")] * (self._random.random() < 0.2)
+            program.insert(at, Statement(-4 - setting, "if", number=setting, body=body))
+
     def edit(self, program: list[Statement], edit: str) -> None:
         block, chosen = self._random.choice(list(walk(program)))
         at = self._random.randint(0, len(block))
         match edit:
             case "add":
                 block.insert(at, self.statement(0 if block is program else 2))
+            case "marked add":
+                added = self.statement(0 if block is program else 2)
+                if added.kind not in (*LOOPS, *DRAWS):
+                    block.insert(at, evolve(added, mark="added"))
+            case "return":
+                program.insert(min(at, len(program)), Statement(-2, "return"))
             case "remove":
                 block.remove(chosen)
             case "move" | "move+args" if edit == "move" or chosen.kind in WORK:
@@ -120,14 +157,23 @@ class _Generator:
                 other = self._random.choice([each for each in block if each.kind == chosen.kind])
                 here, there = block.index(chosen), block.index(other)
                 block[here], block[there] = other, chosen
+            case "NameError":
+                block.insert(at, Statement(-1, "typo"))
+            case _:
+                self._change(program, chosen, edit)
+
+    def _change(self, program: list[Statement], chosen: Statement, edit: str) -> None:
+        match edit:
+            case "marked remove" if chosen.kind not in (*LOOPS, *DRAWS):
+                chosen.mark = "removed"
+            case "longer wait" if chosen.kind in WAITS:
+                chosen.number += 100
             case "new key" if chosen.kind in STEPS:
                 chosen.key = self._random.choice(("", "another"))
             case "rename" if chosen.name in FUNCTIONS:
                 for each in [each for _, each in walk(program) if each.name == chosen.name]:
                     each.name += "_v2"
-            case "arguments" if chosen.kind not in LOOPS + DRAWS:
+            case "arguments" | "data" if chosen.kind in WORK:
                 chosen.number += 100
             case "set order" if chosen.kind == "set":
                 chosen.items = "".join(self._random.sample(chosen.items, len(chosen.items)))
-            case "NameError":
-                block.insert(at, Statement(-1, "typo"))

@@ -1,8 +1,10 @@
-"""Writes a program as a Python module, whose probes `enter` and `leave` report each call."""
+"""Writes a program as a Python module, whose probe `leave` reports the result of each call."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from coord.simulation.edits.programs import FUNCTIONS, LOOPS, WORK, Statement, walk
+from attrs import frozen
+
+from coord.simulation.edits.programs import FUNCTIONS, LOOPS, WORK, Release, Statement, walk
 
 _HEAD = """import asyncio
 from datetime import timedelta
@@ -22,9 +24,17 @@ async def within(flow, name, hours):
         async with asyncio.timeout(hours * 3600):
             return await flow.wait(name)
     except TimeoutError:
-        return None"""
+        return None
+def keep(name, number, items, value):
+    perform(name, number, items)
+    return value
+async def keep_async(name, number, items, value):
+    return keep(name, number, items, value)
+def same(kept, drawn):
+    return drawn if kept == drawn else f"{drawn} instead of {kept}"
+"""
 _STEP = """class {owner}:
-    {prefix}def {method}(number, items, flow=None, fails=False):
+    {prefix}def {method}(number, items, flow=None, fails=False{more}):
         result = perform("{owner}.{method}", number, items, flow)
         if fails:
             raise Declined(result)
@@ -32,10 +42,12 @@ _STEP = """class {owner}:
 _DEF = {
     "step": "{wait}{steps}.step({call})",
     "failing": "{wait}{steps}.step({call}, fails=True)",
-    "idempotent": "{wait}{steps}.step({call}, flow)",
+    "idempotent": "{wait}{steps}.step({call}, flow=flow)",
     "child": "child(flow, {number}, {items})",
-    "uuid": "(value{number} := flow.uuid())",
-    "random": "(value{number} := flow.random.random())",
+    "inner": "{wait}{steps}.step(inner{site})",
+    "uuid": "same({wait}flow.step({keep}, 'uuid', {number}, {items}, {v} := flow.uuid()), {v})",
+    "random": "same({wait}flow.step({keep}, 'random', {number}, {items}, "
+    "{v} := flow.random.random()), {v})",
     "undo": "flow.undo({call})",
     "gather": "[flow.step({call} + '<'), flow.step({call} + '>')]",
     "sleep": "{wait}flow.sleep(hours={number})",
@@ -52,49 +64,101 @@ _ASYNC_DEF = _DEF | {
 }
 
 
-def module_source(program: list[Statement], is_async: bool) -> str:
-    """Return the steps of a program, and its function `main`."""
-    lines, used = [_HEAD], {each.name for _, each in walk(program)}
+def module_source(release: Release, is_async: bool) -> str:
+    """Return the steps of a program, and its function `main`. It reads SETTING and DATA."""
+    lines, used = [_HEAD], {each.name for _, each in walk(release.program)}
+    more = ", currency='EUR'" * (release.spelling == "defaults")
     for original in FUNCTIONS:
         name = f"{original}_v2" if f"{original}_v2" in used else original
         owner, method = name.split(".")
-        lines.append(_STEP.format(owner=owner, prefix="async " * is_async, method=method))
-    return "\n".join([*lines, function_source(program, is_async)])
+        lines.append(
+            _STEP.format(owner=owner, prefix="async " * is_async, method=method, more=more)
+        )
+    return "\n".join([*lines, function_source(release, is_async)])
 
 
-def function_source(program: list[Statement], is_async: bool) -> str:
+def data_of(release: Release) -> dict[int, object]:
+    """Return DATA: the arguments and the items of each statement."""
+    return {e.site: _pairs(e) if e.kind in LOOPS else e.number for _, e in walk(release.program)}
+
+
+def function_source(release: Release, is_async: bool) -> str:
     """Return the function `main` alone."""
-    return "\n".join([f"{'async ' * is_async}def main(flow):", *_lines(program, is_async, ())])
+    lines = _Writer(release, is_async).lines(release.program, ())
+    return "\n".join([f"{'async ' * is_async}def main(flow):", *_indented(lines)])
 
 
-def _lines(block: list[Statement], is_async: bool, loops: tuple[int, ...]) -> Iterator[str]:
-    indent = "    " * (len(loops) + 1)
-    items, rounds = (" + ".join(f"i{site}[{at}]" for site in loops) or "''" for at in (1, 0))
-    if not block:
-        yield f"{indent}pass"
-    for each in block:
-        key = f"{each.site}, {items if each.kind in WORK else rounds}"
-        yield f"{indent}enter({key})"
-        if each.kind in LOOPS:
-            pairs = [f"{at}{item}" for at, item in enumerate(each.items)]
-            if each.kind == "loop":
-                yield f"{indent}{'async ' * is_async}for i{each.site} in flow.loop({pairs}):"
+def _indented(lines: Iterable[str]) -> list[str]:
+    return [f"    {each}" for each in lines] or ["    pass"]
+
+
+def _pairs(loop: Statement) -> list[str]:
+    return [f"{at}{item}" for at, item in enumerate(loop.items)]
+
+
+@frozen
+class _Writer:
+    _release: Release
+    _is_async: bool
+
+    def lines(self, block: list[Statement], loops: tuple[int, ...]) -> Iterator[str]:
+        local = "j" if self._release.spelling == "locals" else "i"
+        items, rounds = (" + ".join(f"{local}{s}[{at}]" for s in loops) or "''" for at in (1, 0))
+        for each in block:
+            key = f"{each.site}, {items if each.kind in WORK else rounds}"
+            if each.mark == "removed":
+                yield from (f"flow.removed({name!r})" for name in self._names(each))
+            elif each.kind in LOOPS:
+                pairs = f"DATA[{each.site}]" if self._release.reads_data else _pairs(each)
+                head = f"for {local}{each.site} in "
+                if each.kind == "loop":
+                    yield f"{'async ' * self._is_async}{head}flow.loop({pairs}):"
+                else:
+                    yield f"{head}{pairs}:"
+                yield from _indented(self.lines(each.body, (*loops, each.site)))
+            elif each.kind == "if":
+                yield f"if SETTING == {each.number}:"
+                yield from _indented(self.lines(each.body, loops))
+            elif each.kind in ("fail", "return"):
+                yield "return" if each.kind == "return" else "raise NoRetry('declined')"
+            elif each.mark == "added":
+                yield "with flow.added():"
+                yield from _indented(self._call(each, key, items, local))
             else:
-                yield f"{indent}for i{each.site} in {pairs}:"
-            yield from _lines(each.body, is_async, (*loops, each.site))
-        elif each.kind == "fail":
-            yield f"{indent}raise NoRetry('declined')"
+                yield from self._call(each, key, items, local)
+
+    def _names(self, removed: Statement) -> list[str]:
+        function = (
+            f"inner{removed.site}" if removed.kind == "inner" else removed.name.split(".")[-1]
+        )
+        return {
+            "gather": [function] * 2,
+            "child": ["child", "result"],
+            "sleep": ["sleep"],
+            "first": ["first"],
+            "timeout": ["timeout"] * self._is_async + [removed.name],
+        }.get(removed.kind, [removed.key or function])
+
+    def _call(self, each: Statement, key: str, items: str, local: str) -> Iterator[str]:
+        release, wait = self._release, "await " * self._is_async
+        number = f"DATA[{each.site}]" if release.reads_data else each.number
+        given = {"keywords": "number={}, items={}", "defaults": "{}, fails=False, items={}"}
+        spelling = (
+            "" if release.spelling == "defaults" and each.kind == "failing" else release.spelling
+        )
+        arguments = given.get(spelling, "{}, {}").format(number, items)
+        if each.kind == "inner":
+            yield f"{local}n{each.site} = {number}, {items}"
+            yield f"{'async ' * self._is_async}def inner{each.site}():"
+            yield f"    return perform({each.name!r}, *{local}n{each.site})"
+        call = (_ASYNC_DEF if self._is_async else _DEF)[each.kind].format(
+            wait=wait, call=f"{each.name}, {arguments}", name=each.name, number=number, items=items,
+            steps=f"flow.options(key={each.key!r})" if each.key else "flow", site=each.site,
+            v=f"{local}v", keep="keep_async" if self._is_async else "keep",
+        )  # fmt: skip
+        call = call.replace("(", "(\n") if release.spelling == "wrapped" else call
+        if each.kind == "failing":
+            yield f"try: {call}"
+            yield f"except Declined as error: leave({key}, error.args[0])"
         else:
-            call = (_ASYNC_DEF if is_async else _DEF)[each.kind].format(
-                wait="await " * is_async,
-                call=f"{each.name}, {each.number}, {items}",
-                name=each.name,
-                number=each.number,
-                items=items,
-                steps=f"flow.options(key={each.key!r})" if each.key else "flow",
-            )
-            if each.kind == "failing":
-                yield f"{indent}try: {call}"
-                yield f"{indent}except Declined as error: leave({key}, error.args[0])"
-            else:
-                yield f"{indent}leave({key}, {call})"
+            yield f"leave({key}, {call})"

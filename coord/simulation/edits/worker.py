@@ -15,18 +15,20 @@ from uuid import UUID
 import msgspec
 
 from coord.simulation.cluster.virtual_loop import VirtualLoop
-from coord.simulation.edits.model import OWN_VALUE, Key, Probe
-from coord.simulation.edits.programs import Case, Statement
-from coord.simulation.edits.source import module_source
+from coord.simulation.edits.model import OWN_VALUE, Key
+from coord.simulation.edits.programs import Case, Release
+from coord.simulation.edits.source import data_of, module_source
 from coord.workers.app.context import Declaration, NoRetry, Running, Snooze
 from coord.workers.errors import WorkerStopping
 from coord.workers.flows import messages
 from coord.workers.flows.async_flow import AsyncFlow
+from coord.workers.flows.check import DryRun, Forecast
 from coord.workers.flows.flow import Flow
 from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Peek, Write
+from coord.workers.flows.replay.run import Checked
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs.durable import SentSignal, marked
-from coord.workers.jobs.job import Job, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.states import State
 
 HOUR_MS = 3_600_000
@@ -46,7 +48,7 @@ class MemoryWorker:
         self.hour, self.fault = 1, ""
         self.effects: list[str] = []
         self.results: dict[Key, object] = {}
-        self.last_probe: Probe | None = None
+        self.has_begun = self._is_checking = False
         self._case, self._left = case, Leave()
         self._journal: dict[str, bytes] = {}
         self._children: dict[str, JobOutcome] = {}
@@ -55,38 +57,61 @@ class MemoryWorker:
         self._drawn: dict[Key, object] = {}
         self._signals = {f"{name}/{hour:016x}": hour for hour, name in sorted(case.signals.items())}
 
-    def deploy(self, program: list[Statement]) -> None:
-        """Load the code for the next runs."""
-        # The replay reads frames and bytecode, so the program has to be a real module.
+    def deploy(self, release: Release) -> None:
+        """Load the code, the setting and the data for the next runs."""
+        name = MODULE + "_moved" * (release.spelling == "module")
+        # The replay reads frames, so the program has to be a real module.
         with tempfile.NamedTemporaryFile("w", suffix=".py", encoding="utf-8") as file:
-            file.write(module_source(program, self._case.is_async))
+            file.write(module_source(release, self._case.is_async))
             file.flush()
-            probes = {"enter": self._enter, "leave": self._leave, "perform": self._perform}
-            self._module = ModuleType(MODULE)
-            vars(self._module).update(runpy.run_path(file.name, probes, MODULE))
+            given = {"leave": self._leave, "perform": self._perform}
+            given |= {"SETTING": release.setting, "DATA": data_of(release)}  # type: ignore[dict-item]
+            self._module = ModuleType(name)
+            vars(self._module).update(runpy.run_path(file.name, given, name))
+
+    def check(self) -> Forecast:
+        """Return what the check of a release says about the job."""
+        self._is_checking = True
+        dry = DryRun(JobId("default", "1"), self.job, self._journal, self._cancel)
+        forecast = dry.forecast(self._conduct(dry)[1])
+        self._is_checking = False
+        return forecast
 
     def run(self) -> str:
         """Replay the function once, and return the state of the job."""
-        flow = (AsyncFlow if self._case.is_async else Flow)(cast("Running", self), self)
-        declared, body = Declaration(None, 1, (), module=MODULE), partial(self._module.main, flow)
-        sys.modules[MODULE], self.results, self.is_over = self._module, {}, False
+        self.results, self.is_over = {}, False
+        flow, error = self._conduct(self)
+        self.fault, self.has_begun = flow._replay.run.fault, flow._replay.run.has_begun
+        match error:
+            case None:
+                return "done"
+            case Snooze():
+                return "suspended" if self.fault else "waiting"
+            case WorkerStopping():
+                return "crashed"
+            case NoRetry():
+                return "failed" if self._left.cancelled is None else "cancelled"
+            case _:
+                return repr(error)
+
+    def _conduct(self, link: object) -> tuple[Flow | AsyncFlow, BaseException | None]:
+        flow = (AsyncFlow if self._case.is_async else Flow)(cast("Running", link), self)
+        name, body = self._module.__name__, partial(self._module.main, flow)
+        declared, sys.modules[name] = Declaration(None, 1, (), module=name), self._module
         try:
             if isinstance(flow, AsyncFlow):
                 _run_in_virtual_time(flow.conduct(declared, body))
             else:
                 contextvars.Context().run(flow.conduct, declared, body)
-        except Snooze:
-            self.fault = flow._replay.run.fault
-            return "suspended" if self.fault else "waiting"
-        except WorkerStopping:
-            return "crashed"
-        except NoRetry:
-            return "failed" if self._left.cancelled is None else "cancelled"
-        except Exception as error:  # noqa: BLE001 - reported as a difference from the model
-            return repr(error)
+        except (Exception, WorkerStopping, Checked) as error:  # noqa: BLE001 - the outcome
+            return flow, error
         finally:
-            del sys.modules[MODULE]
-        return "done"
+            del sys.modules[name]
+        return flow, None
+
+    @property
+    def _cancel(self) -> str | None:
+        return "unwanted" if 0 < (self._case.cancel_hour or 0) <= self.hour else None
 
     def wake_hour(self) -> int:
         """Return the hour of the first event that the job has asked to be woken by."""
@@ -128,8 +153,7 @@ class MemoryWorker:
                 self._left = left
             case messages.StepStarted():
                 return
-        cancel = "unwanted" if 0 < (self._case.cancel_hour or 0) <= self.hour else None
-        answer = messages.encode(Answer(question.number, tuple(found), cancel=cancel))
+        answer = messages.encode(Answer(question.number, tuple(found), cancel=self._cancel))
         if self.on_flow_message and self._case.is_async:
             asyncio.get_running_loop().call_soon(self.on_flow_message, answer)
         elif self.on_flow_message:
@@ -162,15 +186,14 @@ class MemoryWorker:
             case Edit.TAKE_SIGNAL:
                 del self._signals[change.name]
 
-    def _enter(self, site: int, path: str) -> None:
-        self.last_probe = "enter", (site, path)
-
     def _leave(self, site: int, path: str, result: object) -> None:
+        if self._is_checking:
+            return
         if isinstance(result, UUID | float):
             self._drawn.setdefault((site, path), result)
             owners = [key for key, value in self._drawn.items() if value == result]
             result = OWN_VALUE if owners == [(site, path)] else f"the value of {owners}"
-        self.last_probe, self.results[site, path] = ("leave", (site, path)), result
+        self.results[site, path] = result
 
     def _enqueue(self, child: messages.Child) -> str:
         """Start a child, which ends an hour later and names its effect in its ending."""

@@ -185,6 +185,24 @@ def beginning_loop(flow: Flow) -> Any:
         flow.sleep(minutes=30)
 
 
+@app.job
+def comprehending(flow: Flow) -> Any:
+    """Uses what Python compiles differently from one version to the next."""
+    lines = [
+        f"{flow.uuid()} {item} {flow.random.randrange(99)}"
+        for item in ("tea", "cups")
+    ]  # fmt: skip
+    payment = flow.step(charge, cents=len(lines))
+
+    def confirm() -> tuple[Payment, list[str]]:
+        return payment, [do(f"{payment.id} {each}") for each in lines]
+
+    confirmed = flow.step(confirm)
+    names = {each: flow.options(key="name").step(lambda each=each: do(each)) for each in "ab"}
+    flow.wait("go", str, days=3)
+    return [confirmed[0].cents, confirmed[1], lines, names]
+
+
 def finish(kit: Kit, name: str, job_id: str) -> dict[str, Any]:
     """Let a function come to its end; return that, and the effects on the way."""
     outages.clear()

@@ -27,6 +27,7 @@ class Releases:
         self.app, self.kit = app, kit
         self.effects: list[Any] = []
         self.handle: Any = None
+        self.options: dict[str, Any] = {}
         self._paths = (folder / f"shop{number}.py" for number in itertools.count(1))
 
     def deploy(self, body: str, before: str = "", **options: Any) -> None:
@@ -42,7 +43,7 @@ class Releases:
         self.app._jobs.clear()
         self.app._runnables.clear()
         spec.loader.exec_module(module)
-        job = self.app.job(name="order", **options)(module.order)
+        job = self.app.job(name="order", **self.options | options)(module.order)
         if self.handle is None:
             self.handle = job.enqueue()
         elif self.state is State.LATER:

@@ -34,7 +34,7 @@ def test_a_bug_waits_for_the_fixed_release(releases: Releases, bug: str, kind: s
 def test_a_suspended_function_is_tried_again_by_itself(releases: Releases) -> None:
     releases.deploy("return effects[0]")
     releases.effects.append("fixed")
-    releases.kit.advance(seconds=2)
+    releases.kit.advance(minutes=1)
     assert releases.handle.result() == "fixed"
 
 
@@ -80,13 +80,13 @@ def test_a_planned_undo_is_never_forgotten(releases: Releases, mistake: str) -> 
     releases.handle.cancel()
     releases.kit.run()
     assert (bool(releases.suspension), releases.effects) == (True, [])
-    releases.deploy(trip.format("flow.options(key='added').step(int)"))
+    releases.deploy(trip.format("with flow.added(): flow.step(int)"))
     assert (releases.state, releases.effects) == (State.CANCELLED, ["hotel", "flight"])
 
 
 def test_an_undo_that_a_release_has_removed_is_confirmed_by_hand(releases: Releases) -> None:
     releases.deploy("flow.undo(did, 'flight'); flow.undo(count); flow.wait('go')")
-    releases.deploy("flow.undo(did, 'flight'); flow.wait('go'); flow.step(refuse)")
+    releases.deploy("flow.undo(did, 'flight'); flow.wait('go'); flow.step(refuse)", lenient=True)
     releases.go()
     assert f"coord job answer {releases.handle.id} '@undo.count#1' null" in releases.suspension
     releases.app.flows.answer(releases.handle.id, "@undo.count#1", None)

@@ -70,12 +70,13 @@ def test_a_strict_step_refuses_arguments_that_it_cannot_compare() -> None:
         assert "cannot be encoded to compare them" in order.enqueue().wait().cause
 
 
-def test_a_worker_that_reads_only_the_first_format_leaves_a_job_alone(releases: Releases) -> None:
+def test_a_worker_that_reads_only_an_earlier_format_leaves_a_job_alone(releases: Releases) -> None:
     releases.deploy("flow.wait('go')")
     args = releases.handle.status().job.args
-    assert args == {"@flow": [1, 0, 1], "@flow.format2": None}
+    assert args == {"@flow": [1, 0, 1], "@flow.format3": None}
     assert "later version of coord" in Parameters(version=1, extra=True).fault(args)
-    assert Parameters(version=1, journal_format=2).fault(args) == ""
+    assert "later version of coord" in Parameters(version=1, journal_format=2).fault(args)
+    assert Parameters(version=1, journal_format=3).fault(args) == ""
 
 
 def test_the_order_of_a_set_in_a_model_does_not_change_its_digest() -> None:

@@ -1,4 +1,7 @@
-"""Functions that were waiting under a release end as they would have, with the same effects."""
+"""Functions that were waiting under a release end as they would have, with the same effects.
+
+The journals of 0.5 were written by the oldest supported Python. CI runs this on the newest too.
+"""
 
 import json
 from pathlib import Path
@@ -12,7 +15,7 @@ from tests.workers.flows.golden_app import app, finish
 GOLDEN = Path(__file__).parents[2] / "golden"
 CASES = {
     (release, name): case
-    for release in ("0.3", "0.4", "0.4-timeouts-loops", "0.4-draws")
+    for release in ("0.3", "0.4", "0.4-timeouts-loops", "0.4-draws", "0.5")
     for name, case in json.loads((GOLDEN / f"journals-{release}.json").read_text()).items()
 }
 

@@ -9,6 +9,14 @@ from tests.workers.flows.both import Shop, do
 from tests.workers.flows.releases import Releases
 
 WAIT = "; flow.wait('go')"
+
+
+@pytest.fixture(params=["strict", "lenient"])
+def releases(releases: Releases, request: pytest.FixtureRequest) -> Releases:
+    releases.options = {"lenient": request.param == "lenient"}
+    return releases
+
+
 AGENCIES = """
 class Agency:
     def book(self, who): return did(type(self).__name__)
@@ -21,7 +29,7 @@ class Hotels(Agency): pass
 def test_functions_of_one_name_have_their_own_records(releases: Releases) -> None:
     flight, car, hotel = (f"flow.step({x}().book, 'ann')" for x in ("Flights", "Cars", "Hotels"))
     releases.deploy(f"{flight}, {hotel}{WAIT}", AGENCIES)
-    releases.deploy(f"all = {flight}, {car}, {hotel}{WAIT}; return all", AGENCIES)
+    releases.deploy(f"all = {flight}, {car}, {hotel}{WAIT}; return all", AGENCIES, lenient=True)
     releases.go()
     assert releases.handle.result() == ["Flights", "Cars", "Hotels"]
     assert releases.effects == ["Flights", "Hotels", "Cars"]
@@ -70,12 +78,10 @@ def test_a_loop_in_another_order_pays_nobody_twice(releases: Releases) -> None:
                 flow.step(did, who)
                 if number == 1: flow.wait('go')
         """)
-    assert "did at shop2.py:9 has other arguments than did#1" in releases.suspension
+    assert "did at shop2.py:9 has other arguments than the recorded did" in releases.suspension
     assert f"coord job resolve {releases.handle.id} new" in releases.suspension
     releases.resolve("new")
     releases.go()
-    assert "comes at another place" in releases.suspension
-    releases.resolve("same")
     assert (releases.state, sorted(releases.effects)) == (State.DONE, list("abcd"))
 
 
@@ -104,6 +110,9 @@ def test_a_wait_does_not_get_the_record_of_a_removed_one(releases: Releases, wai
     releases.deploy(f"flow.{wait}ms=200); {trial}")
     releases.kit.advance(seconds=1)
     releases.deploy(trial)
+    assert bool(releases.suspension) != releases.options["lenient"]
+    if releases.suspension:
+        releases.resolve("new")
     releases.kit.advance(days=29)
     assert releases.effects == ["welcome"]
     releases.kit.advance(days=1)
@@ -119,32 +128,34 @@ def test_a_sleep_whose_length_alone_has_changed_keeps_its_end(releases: Releases
 
 def test_a_sleep_with_a_key_can_be_put_before_another(releases: Releases) -> None:
     releases.deploy("flow.sleep(days=2)")
-    releases.deploy("flow.sleep(days=1, key='first'); flow.step(did, 1); flow.sleep(days=2)")
+    releases.deploy(
+        "flow.sleep(days=1, key='first'); flow.step(did, 1); flow.sleep(days=2)", lenient=True
+    )
     releases.kit.advance(days=2)
     assert (releases.state, releases.effects) == (State.DONE, [1])
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "problem"),
+    ("old", "new"),
     [
-        ("flow.step(count)", "flow.step(count); flow.step(count)", "an added call may have taken"),
-        ("flow.step(count); flow.step(count)", "flow.step(count)", "of a removed one"),
+        ("flow.step(count)", "flow.step(count); flow.step(count)"),
+        ("flow.step(count); flow.step(count)", "flow.step(count)"),
         (
             "flow.sleep(ms=0); flow.step(count); flow.sleep(ms=0)",
             "flow.step(count); flow.sleep(ms=0)",
-            "comes at another place",
         ),
-        ("flow.step(count)", "flow.saved(0); flow.step(count)", "comes at another place"),
+        ("flow.step(count)", "flow.saved(0); flow.step(count)"),
     ],
     ids=["one more", "one fewer", "the first of two", "into a loop"],
 )
 def test_identical_calls_whose_number_or_place_has_changed_suspend(
-    releases: Releases, old: str, new: str, problem: str
+    releases: Releases, old: str, new: str
 ) -> None:
     releases.deploy(old + WAIT)
     before = list(releases.effects)
     releases.deploy(new + WAIT)
-    assert problem in releases.suspension
+    is_told_by_order = releases.options["lenient"] and old.startswith("flow.sleep")
+    assert bool(releases.suspension) != is_told_by_order
     releases.deploy(old + WAIT)
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, before)
@@ -153,7 +164,7 @@ def test_identical_calls_whose_number_or_place_has_changed_suspend(
 def test_a_renamed_step_does_not_run_again(releases: Releases) -> None:
     releases.deploy(f"flow.step(charge, 5){WAIT}", "def charge(x): did(x)")
     releases.deploy(f"flow.step(bill, 5){WAIT}", "def bill(x): did(x)")
-    assert "may be a new name for the function of charge#1" in releases.suspension
+    assert "may be a new name for charge" in releases.suspension
     releases.deploy(f"flow.options(key='charge').step(bill, 5){WAIT}", "def bill(x): did(x)")
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, [5])
@@ -182,7 +193,10 @@ def test_a_step_that_is_moved_and_given_other_arguments_suspends(
     releases.deploy("await flow.step(did, 1); await flow.wait('go')")
     releases.deploy(f"{new}; await flow.wait('go')", "async def pay(f): await f.step(did, 2)")
     releases.go()
-    assert "may be a moved and changed form of did#1" in releases.suspension
+    if "has not come to the recorded did" in releases.suspension:  # the wait comes first now
+        assert (releases.effects, releases.options["lenient"]) == ([1], False)
+        return
+    assert "the recorded did" in releases.suspension
     releases.resolve(choice)
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, effects)
@@ -192,16 +206,16 @@ def test_a_step_that_is_moved_and_given_other_arguments_suspends(
 def test_a_step_with_another_key_suspends(releases: Releases, keys: tuple[str, str]) -> None:
     for key in keys:
         releases.deploy(f"flow.options(key={key!r}).step(did, 1){WAIT}")
-    assert "but not the key of" in releases.suspension
+    assert "may be a new name for" in releases.suspension
     releases.resolve("same")
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, [1])
 
 
-def test_two_sleeps_that_have_changed_places_suspend(releases: Releases) -> None:
-    for first, second in ((1, 30), (30, 1)):
-        releases.deploy(f"flow.sleep(days={first}); flow.step(count); flow.sleep(days={second})")
-    assert "has other arguments than @sleep#1" in releases.suspension
+def test_a_sleep_that_keeps_its_end_says_so(releases: Releases) -> None:
+    for days in (1, 30):
+        releases.deploy(f"flow.sleep(days={days})")
+    assert "keeps its end" in releases.records["0/@sleep#1"].note
 
 
 def test_objects_without_a_plain_form_in_another_order_suspend(releases: Releases) -> None:
@@ -213,7 +227,7 @@ def test_objects_without_a_plain_form_in_another_order_suspend(releases: Release
     for order in ("ab", "ba"):
         releases.deploy(f"for x in '{order}': flow.step(Customer(x).pay){WAIT}", customer)
     releases.go()
-    assert "has the objects of an earlier call" in releases.suspension
+    assert "has the objects with which an earlier call" in releases.suspension
     assert releases.effects == ["a"]
 
 
@@ -266,8 +280,10 @@ def test_a_renamed_child_suspends(
     body = "got = {}.enqueue(1).result(); flow.wait('go'); return got"
     releases.deploy(body.format("reserve"), child("reserve"))
     releases.deploy(body.format(called), declared)
-    assert "may be a new name for the function of @enqueue.reserve#1" in releases.suspension
+    assert "may be a new name for @enqueue.reserve" in releases.suspension
     releases.resolve(choice)
+    if choice == "new" and not releases.options["lenient"]:  # so is the wait for the new child
+        releases.resolve(choice)
     releases.go()
     assert (releases.handle.result(), len(releases.effects)) == (releases.effects[-1], runs)
 
@@ -275,5 +291,5 @@ def test_a_renamed_child_suspends(
 def test_a_child_can_be_added_before_another(releases: Releases) -> None:
     body, declared = "reserve.enqueue(1); flow.wait('go')", child("reserve", "a") + child("mail")
     releases.deploy(body, declared)
-    releases.deploy(f"mail.enqueue(1); {body}", declared)
+    releases.deploy(f"with flow.added(): mail.enqueue(1)\n{body}", declared)
     assert (releases.suspension, releases.effects) == ("", ["reserve", "mail"])

@@ -76,15 +76,20 @@ def test_a_variable_that_a_replay_would_lose_is_refused(releases: Releases, addi
 
 @pytest.mark.parametrize(
     ("loop", "problem"),
-    [("x in flow.loop('bac')", "other items"), ("y in flow.loop('abc')", "another loop")],
+    [
+        ("x in flow.loop('bac'): flow.wait('go')", "other items"),
+        ("x in flow.loop('abc'): flow.step(did, x)", "comes before the recorded @wait.go"),
+        ("renamed in flow.loop('abc'): flow.wait('go')", ""),
+    ],
 )
 def test_a_loop_does_not_get_the_position_of_another(
     releases: Releases, loop: str, problem: str
 ) -> None:
     releases.deploy("for x in flow.loop('abc'): flow.wait('go')")
     releases.go()
-    releases.deploy(f"for {loop}: flow.wait('go')")
-    assert problem in releases.suspension
+    releases.deploy(f"for {loop}")
+    assert problem in releases.suspension if problem else not releases.suspension
+    assert releases.effects == []
 
 
 @pytest.mark.parametrize("round_", ["if x == 'a': last = x", "flow.step(did, last); last = x"])
@@ -112,7 +117,7 @@ def test_a_loop_that_has_grown_does_not_repeat_what_came_after_it(releases: Rele
     for rounds in (2, 3):
         after = "flow.step(did, 'closed'); flow.wait('go')"
         releases.deploy(f"for x in flow.loop(range({rounds})): flow.step(did, x)\n{after}")
-    assert "the loop may have ended before did#2" in releases.suspension
+    assert "has not come to the recorded did: see did#2" in releases.suspension
     assert releases.effects == [0, 1, "closed"]
 
 
@@ -120,7 +125,7 @@ def test_save_as_a_status_is_refused_before_it_repeats_a_step(releases: Releases
     body = "flow.saved('new'); flow.step(did, 'charged'); flow.save('paid'); flow.wait('go')"
     releases.deploy(body, max_attempts=1)
     releases.go()
-    assert "did#1 at shop1.py:8 would run again" in releases.handle.wait().cause
+    assert "did#1 at shop1.py:8 would run again" in releases.suspension
     assert releases.effects == ["charged"]
 
 

@@ -61,8 +61,10 @@ def release(shop: Shop) -> Any:
     ],
     ids=["added", "removed", "moved", "renamed", "put before"],
 )
-def test_steps_are_found_by_name(release: Release, new: str, results: str, run_later: str) -> None:
-    handle = release.across(release.calling("a", "b"), release.calling(*new.split()))
+def test_a_lenient_function_finds_steps_by_name(
+    release: Release, new: str, results: str, run_later: str
+) -> None:
+    handle = release.across(release.calling("a", "b"), release.calling(*new.split()), lenient=True)
     assert handle.result() == results.split()
     assert release.shop.effects == ["a", "b", *run_later.split()]
     assert ("other arguments" in release.shown(handle)) == (":" in new)
@@ -83,7 +85,9 @@ def test_a_result_of_another_type_waits(release: Release, mended_by: str) -> Non
         raise AssertionError
 
     async def new(flow: Any) -> Any:
-        return await do(flow.step(count, "count"))
+        found = await do(flow.step(count, "count"))
+        await do(flow.sleep(seconds=1))
+        return found
 
     handle = release.across(release.calling("count"), new)
     assert handle.status().state is State.LATER
@@ -93,7 +97,7 @@ def test_a_result_of_another_type_waits(release: Release, mended_by: str) -> Non
         assert handle.result() == 5
     else:
         release.deploy(release.calling("count"))
-        release.kit.advance(seconds=2)
+        release.kit.advance(minutes=1)
         assert handle.result() == ["count"]
 
 

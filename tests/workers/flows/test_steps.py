@@ -56,7 +56,7 @@ def test_a_recorded_step_survives_sleeps_and_errors_of_the_body(shop: Shop, kit:
     assert keys(kit) == []
 
 
-def test_fresh_and_recorded_results_have_the_annotated_type(shop: Shop, kit: Kit) -> None:
+def test_fresh_and_recorded_results_are_the_same(shop: Shop, kit: Kit) -> None:
     payment, seen = Payment("p", datetime(2026, 1, 1, tzinfo=UTC), b"\xff"), []
 
     def pay() -> Payment:
@@ -72,7 +72,7 @@ def test_fresh_and_recorded_results_have_the_annotated_type(shop: Shop, kit: Kit
     shop.durable(order).enqueue()
     kit.advance(seconds=1)
     assert len(seen) > 1
-    assert all(each == (payment, [1, 2]) for each in seen)
+    assert all(each == (payment, (1, 2)) for each in seen)
 
 
 @pytest.mark.parametrize(
@@ -81,31 +81,31 @@ def test_fresh_and_recorded_results_have_the_annotated_type(shop: Shop, kit: Kit
         (bytes(RESULT_BYTES_MAX - 5), ""),
         (bytes(RESULT_BYTES_MAX), f"it takes {RESULT_BYTES_MAX + 5} bytes"),
         (object(), "objects of type object"),
-        ("text", "Expected `bytes`, got `str`"),
+        ("text", ""),
     ],
     ids=["largest", "too large", "no plain form", "another type"],
 )
-def test_a_result_is_kept_or_refused_at_once(shop: Shop, kit: Kit, value: Any, said: str) -> None:
+def test_a_result_is_kept_or_suspends_the_job(shop: Shop, value: Any, said: str) -> None:
     def fetch() -> bytes:
         shop.note("fetch")
         return value  # type: ignore[no-any-return]
 
     async def order(flow: Any) -> Any:
-        try:
-            found = len(await do(flow.step(fetch)))
-        except StepFailed as error:
-            return str(error)
+        flow.undo(shop.note, "undone")
+        found = len(await do(flow.step(fetch)))
         await do(flow.sleep(ms=1))
         return found
 
-    handle = shop.durable(order).enqueue()
-    kit.advance(ms=1)
-    assert shop.effects == ["fetch"]
-    if said:
-        assert handle.result().startswith("step fetch#1 at test_steps.py:")
-        assert said in handle.result()
-    else:
-        assert handle.result() == len(value)
+    with Kit(shop.app, check_flows=False) as kit:
+        handle = shop.durable(order).enqueue()
+        kit.advance(days=1)
+        if said:
+            suspension = shop.app.flows.view(handle.id).suspension
+            assert suspension is not None
+            assert said in suspension.note
+            shop.app.flows.answer(handle.id, "fetch", value := b"given")
+            kit.advance(seconds=1)
+        assert (handle.result(), shop.effects) == (len(value), ["fetch"])
 
 
 def test_seven_steps_that_each_fail_once_need_no_more_than_five_attempts(

@@ -127,7 +127,7 @@ def test_tasks_that_are_mixed_up_suspend_the_job() -> None:
         handle = mixed.enqueue()
         kit.run()
         names.reverse()
-        with pytest.raises(NotDeterministic, match="other arguments than chain#1/upper#1"):
+        with pytest.raises(NotDeterministic, match=r"other arguments .* see chain#1/upper#1"):
             kit.advance(seconds=1)
         assert handle.status().state is State.LATER
 

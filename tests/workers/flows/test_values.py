@@ -220,10 +220,10 @@ def test_a_failure_has_the_class_and_fields_of_the_exception(shop: Shop, kit: Ki
 
 
 def test_a_release_without_the_class_of_a_failure_waits(releases: Releases) -> None:
-    for name in ("Declined", "Refused"):
+    for name in ("CardDeclined", "CardRefused"):
         step = f"class {name}(NoRetry): pass\ndef charge(): raise {name}"
         releases.deploy(f"try: flow.step(charge)\nexcept {name}: flow.wait('go')", step)
-    assert "released_shop:Declined does not exist" in releases.records["0/charge#1"].note
+    assert "released_shop:CardDeclined does not exist" in releases.records["0/charge#1"].note
 
 
 def test_codecs_cover_the_journal(tmp_path: Path) -> None:
@@ -289,7 +289,7 @@ def test_a_replay_that_would_miss_such_a_change_suspends(
     answer = "def answer(chat): chat.append(did('hi'))"
     releases.deploy(body, answer)
     releases.go()
-    assert "answer#1 at shop1.py:8 would not change its arguments again" in releases.suspension
+    assert "answer at shop1.py:8 would not change its arguments again" in releases.suspension
     if way_out == "resolve":
         releases.resolve("same")
     else:
@@ -316,11 +316,8 @@ def test_unset_fields_stay_unset_when_a_release_changes_the_model() -> None:
         limit: Decimal = Decimal(9)
 
     values = Values(None, "order")
-    stored, shape = values.encode_as({"a": Account(limit=5), "b": Account()}, dict[str, Account])
-    assert (
-        zlib.decompress(shape)
-        == b"\x92\xa5unset\x82\xa2/0\x91\xa5token\xa2/1\x92\xa5limit\xa5token"
-    )
+    stored = msgspec.msgpack.encode({"a": {"limit": 5}, "b": {"limit": 5}})  # as 0.4.0 wrote it
+    shape = zlib.compress(b"\x92\xa5unset\x82\xa2/0\x91\xa5token\xa2/1\x92\xa5limit\xa5token")
     given, unset = values.decode(stored, dict[str, Renamed], shape).values()
     assert (given.model_fields_set, unset.model_fields_set) == ({"limit"}, set())
     assert repr(unset.limit) == "Decimal('5')"

@@ -4,6 +4,7 @@ import inspect
 import itertools
 import random
 import uuid
+from contextlib import nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from time import time
@@ -50,7 +51,7 @@ def test_the_clock_and_chance_are_found_by_line(is_async: bool, ask: Any, source
 @pytest.mark.parametrize(
     ("fault", "said"),
     [
-        ("arguments", r"calls note#1 at test_kit_flows.py:\d+ with other arguments"),
+        ("arguments", r"note at test_kit_flows.py:\d+ has other arguments .* in `what`"),
         ("more", r"calls note#1 at test_kit_flows.py:\d+, which it did not before"),
         ("fewer", r"does not call note#1 at test_kit_flows.py:\d+"),
         ("unsaved", "returns 0 instead of 3"),
@@ -114,3 +115,47 @@ def test_traps_are_found_by_line_in_a_function_that_waits(
         shop.durable(careless).enqueue()
         with pytest.raises(NotDeterministic, match=f"^careless:? {said}"):
             kit.run()
+
+
+class Cart:
+    def __init__(self) -> None:
+        self.items: list[str] = []
+
+    def add(self, item: str) -> None:
+        self.items.append(item)
+
+
+@pytest.mark.parametrize(
+    ("fault", "said"),
+    [
+        ("object", "changes its object"),
+        ("variable", "changes `total`"),
+        ("set", "passes on the order of a set"),
+        ("return", "has not come to the recorded"),
+        ("none", ""),
+    ],
+)
+def test_what_a_restarted_worker_would_get_wrong(is_async: bool, fault: str, said: str) -> None:
+    shop, runs, lasting = Shop(is_async=is_async), itertools.count(), Cart()
+
+    async def order(flow: Any) -> None:
+        total = 0
+
+        def count() -> None:
+            nonlocal total
+            total = 1 if fault == "variable" else total
+
+        if fault == "return" and next(runs):
+            return
+        await do(flow.step((Cart() if fault == "object" else lasting).add, "tea"))
+        await do(flow.step(count))
+        await do(flow.step(len, sorted({"ann", "zoe"})))
+        if fault == "set":
+            names = list({"ann", "zoe"})
+            await do(flow.step(len, names))
+        await do(flow.sleep(hours=1))
+
+    with Kit(shop.app) as kit:
+        shop.durable(order).enqueue()
+        with pytest.raises(NotDeterministic, match=said) if said else nullcontext():
+            kit.advance(hours=1)

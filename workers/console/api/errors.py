@@ -10,6 +10,7 @@ from starlette.routing import Route
 from coord.workers.console.api.jobs import ACT_JOBS, Action, change_jobs
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
+from coord.workers.flows.suspensions import suspended_groups
 from coord.workers.jobs.encoded import described
 from coord.workers.jobs.error_groups import checked_groups, counts_between, jobs_of
 from coord.workers.jobs.job import JobId
@@ -45,7 +46,8 @@ async def list_errors(request: Request) -> dict[str, Any]:
         msgspec.structs.asdict(each) | {"counts": await counts_between(jobs.site, each.id, times)}
         for each in groups
     ]
-    return {"groups": shown, "times": list(times)}
+    suspended = [e for e in await suspended_groups(jobs.site, queues) if name in (None, e.name)]
+    return {"groups": shown, "times": list(times), "suspended": msgspec.to_builtins(suspended)}
 
 
 async def show_cause(request: Request) -> dict[str, str]:

@@ -139,6 +139,14 @@ async def resolve(request: Request) -> dict[str, Any]:
     return {}
 
 
+async def resolve_all(request: Request) -> dict[str, Any]:
+    """Decide about all jobs that are suspended for the same cause as this one."""
+    console, body = console_of(request), await read_body(request, ChoiceBody)
+    job = request.path_params["id"]
+    await _check_unchanged(request, body.last_change)
+    return {"done": await _flows(console).resolve_all(job, body.choice, by=console.user)}
+
+
 async def _codecs_for(request: Request, body: SignalBody | StepBody) -> Codecs | None:
     """Return the codecs for a value; raise Misuse if it should be encrypted, and would not be."""
     app, site = request.app.state.application, console_of(request).jobs.site
@@ -162,4 +170,5 @@ ROUTES: list[Route] = [
     post("/api/jobs/{id}/redo", redo),
     post("/api/jobs/{id}/answer", answer),
     post("/api/jobs/{id}/resolve", resolve),
+    post("/api/jobs/{id}/resolve/all", resolve_all),
 ]

@@ -94,6 +94,7 @@ def _queue(view: QueueView, workers: list[WorkerEntry]) -> dict[str, Any]:
     return {
         "name": view.name,
         "counts": counts,
+        "suspended": view.suspended,
         "shut": view.shut,
         "limit": view.limit,
         "served_by": served_by,

@@ -15,11 +15,18 @@ export const title = () => "Errors";
 export const enter = () => causes.clear();
 export const load = ({ query }) => get(`/api/errors${query.size ? `?${query}` : ""}`);
 
-export function view({ groups, times }, { query }, tools) {
+export function view({ groups, times, suspended }, { query }, tools) {
   const sum = (field) => groups.reduce((all, group) => all + group[field], 0);
   const only = [...query.values()].join(", ");
   return [
     pageHeader(only ? `Errors of ${only}` : "Errors", only ? link("/errors", "Show all") : null),
+    suspended.length
+      ? h(
+          "ul",
+          { class: "needs card" },
+          suspended.map((group) => suspendedCard(group, tools)),
+        )
+      : null,
     groups.length
       ? [
           facts(
@@ -36,6 +43,42 @@ export function view({ groups, times }, { query }, tools) {
         ]
       : emptyText("No job is dead or waits for a retry."),
   ];
+}
+
+const CHOICES = { same: ["Keep the record", "get the recorded result"], new: ["Follow the code", "follow the code"] };
+
+function suspendedCard(group, { refresh }) {
+  const decide = (choice) =>
+    actionButton(
+      CHOICES[choice][0],
+      `/api/jobs/${group.sample}/resolve/all`,
+      { choice },
+      {
+        question: `Let all jobs of ${group.name} with this cause ${CHOICES[choice][1]}?`,
+        onDone: refresh,
+        rights: "/api/jobs/resolve",
+      },
+    );
+  return h(
+    "li",
+    { class: "need error", "data-key": group.sample },
+    h("span", { class: "sign", "data-state": "warning" }, icon("alert")),
+    h(
+      "div",
+      null,
+      h("h2", null, group.cause),
+      h(
+        "p",
+        null,
+        `${formatNumber(group.count)} suspended of `,
+        link(`/functions/${encodeURIComponent(group.name)}`, group.name),
+        " in ",
+        link(`/queues/${group.queue}`, group.queue),
+      ),
+      h("p", { class: "quiet" }, "first ", relativeTime(group.first_unix_ms)),
+      h("div", { class: "acts" }, group.choices.map(decide), link(`/jobs/${group.sample}`, "Show one of them")),
+    ),
+  );
 }
 
 function card(group, times, { refresh, draw }) {

@@ -67,6 +67,11 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
                   : formatNumber(queue.counts[state]),
               "number",
             ]),
+            [
+              "suspended",
+              (queue) => (queue.suspended ? link(`/errors?queue=${queue.name}`, formatNumber(queue.suspended)) : "0"),
+              "number",
+            ],
             ["workers", (queue) => queue.served_by.length || badge("none"), "number"],
             [
               "",

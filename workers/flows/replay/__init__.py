@@ -8,7 +8,9 @@ Each call is a generator that yields effects and is sent their results. It does 
     randomness     the draws of `flow.uuid` and `flow.random`
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call
-    matching       which record a call gets, and when a person must decide
+    matching       which record a call gets
+    divergence     the rule that a replay follows its journal, and the exceptions to it
+    legacy         what only the records of earlier versions need
     failures       what an exception of the body means
     effects        what the parts ask of a shell
 

@@ -2,23 +2,20 @@
 
 import random
 from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from contextvars import ContextVar
 from types import CodeType
 
 from attrs import Factory, define
 
+from coord.workers.flows.identity import Parts
 from coord.workers.flows.records import FIRST_ROUND, Kind, Record, Status, short_name
+from coord.workers.jobs.job import JOURNAL_FORMAT
 
 Identity = tuple[str, str, bytes]  # label, function, digest
 ENQUEUE_LABEL = "@enqueue."  # followed by the name of the first job
 
-
-@define
-class DrawSite:
-    """A line that draws random values: its last recorded draw, and its own generator, if any."""
-
-    call: "Call"
-    count: int
-    source: random.Random | None
+is_added_here: ContextVar[bool] = ContextVar("within flow.added", default=False)
 
 
 @define
@@ -28,10 +25,9 @@ class Strand:
     Attributes:
         prefix: begins the names of their records: the round, and the path of the task.
         position: that of the latest call.
+        is_in_timeout: whether that has claimed the record of a timeout.
         occurrences: how many calls of each identity were made.
         numbers: for each label, the count in the name of the latest new record.
-        draw_sites: the lines that have drawn random values, by label and the names in them.
-        shifted: the labels of the draws that no longer follow their sequence.
     """
 
     prefix: str = FIRST_ROUND
@@ -39,10 +35,9 @@ class Strand:
     counts: Counter[str] = Factory(Counter)
     chance: random.Random | None = None
     position: float = 0
+    is_in_timeout: bool = False
     occurrences: dict[Identity, int] = Factory(dict)
     numbers: dict[str, int] = Factory(dict)
-    draw_sites: dict[tuple[str, frozenset[str]], DrawSite] = Factory(dict)
-    shifted: set[str] = Factory(set)
 
     def name(self, label: str) -> str:
         """Return the next name with a label, for what is only counted, such as a task."""
@@ -57,20 +52,22 @@ class Strand:
         """Count anew, in another round."""
         self.prefix, self.counts, self.chance = prefix, Counter(), None
         self.position, self.occurrences, self.numbers = 0, {}, {}
-        self.draw_sites, self.shifted = {}, set()
 
 
-@define
+@define(eq=False)
 class Call:
     """One call; see Record for the fields that it shares with its record.
 
     Attributes:
         code, offset: the function that makes it, and the instruction.
-        former_digests: the digests it has in records from before codecs, or of version 0.3.0.
+        is_added: whether it is made within `flow.added`.
+        unkeyed_digest: its digest in records from before the application had codecs.
+        arguments: those of a step or a child, by name.
+        defaults: returns what `identity.differing` needs for a record with these names.
+        former_digests: returns the digests that it has in records of earlier versions.
         strict: see StepOptions.
-        duration_ms: the length of a sleep, which alone tells those of version 0.3.0 apart.
         name: the name of its record, once it is matched.
-        is_inserted: whether it has no record, although calls that follow it have.
+        following: for a call without a record, the record that was next in its task.
         may_read_key: whether it is a step that may read `flow.key`.
     """
 
@@ -79,27 +76,26 @@ class Call:
     line: str
     code: CodeType
     offset: int
+    is_added: bool = False
     digest: bytes = b""
-    former_digests: tuple[bytes, ...] = ()
+    unkeyed_digest: bytes = b""
+    parts: Parts = Factory(dict)
+    arguments: Mapping[str, object] = Factory(dict)
+    defaults: Callable[[Iterable[str]], Mapping[str, bytes | None]] = dict.fromkeys
+    former_digests: Callable[[], Iterable[bytes]] = tuple
     function: str = ""
+    keyed_function: str = ""
     hint: bytes = b""
     strict: bool | None = None
-    duration_ms: float | None = None
     name: str = ""
+    prefix: str = ""
     occurrence: int = 0
     position: float = 0
-    is_inserted: bool = False
+    following: str = ""
     may_read_key: bool = False
-    keyed_function: str = ""
-    constants: bytes = b""
 
     def __str__(self) -> str:
         return f"{short_name(self.name) or self.label} at {self.line}"
-
-    @property
-    def prefix(self) -> str:
-        """The prefix of its strand, once it is matched."""
-        return self.name[: self.name.rfind("/") + 1]
 
     @property
     def identity(self) -> Identity:
@@ -111,5 +107,5 @@ class Call:
         return Record(
             self.kind, status, 0, now_unix_ms, 0, self.line, self.digest, function=self.function,
             occurrence=self.occurrence, position=self.position, hint=self.hint,
-            keyed_function=self.keyed_function, constants=self.constants,
+            keyed_function=self.keyed_function, format=JOURNAL_FORMAT, parts=self.parts,
         )  # fmt: skip

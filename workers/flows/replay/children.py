@@ -1,13 +1,15 @@
 """Child jobs: enqueuing them once, waiting for them, and stopping them."""
 
 from asyncio import CancelledError
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from coord.errors import CoordError
+from coord.workers.app.arguments import Signature
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
+from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.messages import (
@@ -73,6 +75,7 @@ class Children:
         """The children with the order key of this job, which it must not wait for."""
         self._endings: dict[str, str] = {}
         """For each job that has ended, the name of its record."""
+        self._signatures: dict[str, tuple[Signature | None, dict[str, object]]] = {}
         self._after_cancel: set[str] = set()
         """The enqueues that were made after Cancelled was raised."""
 
@@ -141,13 +144,37 @@ class Children:
     def _call(self, strand: Strand, jobs: Sequence[NewJob]) -> Call:
         """Identify an enqueue by its plain arguments; encrypted ones differ at each replay."""
         run, codecs = self._run, self._run.declared.codecs
-        described = [(new.job.name, described_args(new.job.args)) for new in jobs]
-        call = run.identify(Kind.ENQUEUE, ENQUEUE_LABEL + jobs[0].job.name, described)
-        if codecs and any(is_marked(new.job.args) for new in jobs):
-            plain = [(new.job.name, codecs.decode_args(new.job.name, new.job.args)) for new in jobs]
-            call.former_digests += (call.digest,)  # as version 0.3.0 has recorded it
-            call.digest = run.digester.digest(plain)
+        call = run.identify(Kind.ENQUEUE, ENQUEUE_LABEL + jobs[0].job.name, None)
+        given = [(new.job.name, new.job.args) for new in jobs]
+        plain = [(n, codecs.decode_args(n, a) if codecs and is_marked(a) else a) for n, a in given]
+
+        def former_digests() -> Iterable[bytes]:
+            for each in ([(name, described_args(args)) for name, args in given], plain):
+                yield from (digest := digest_of(each), run.keyed(digest))
+
+        typed = [(name, self._meant(name, args)) for name, args in plain]
+        run.give(call, {"jobs": typed} if typed[1:] else typed[0][1])
+        call.former_digests = former_digests
         return run.match(strand, call)
+
+    def _meant(self, name: str, args: Mapping[str, object]) -> dict[str, object]:
+        """Return the arguments of a child with their classes, without those that are defaults."""
+        app: Any = self._run.declared.app
+        if name not in self._signatures:
+            signature = app.job_type(name).signature if app and app.find(name) else None
+            defaults = (
+                {each.name: each.default for each in signature.parameters} if signature else {}
+            )
+            self._signatures[name] = signature, defaults
+        signature, defaults = self._signatures[name]
+        meant = {}
+        for key, plain in sorted(args.items()):
+            default = defaults.get(key, ...)
+            if type(plain) not in SCALARS:
+                meant[key] = signature.typed(key, plain) if signature else plain
+            elif type(plain) is not type(default) or plain != default:
+                meant[key] = plain
+        return meant
 
     def _enqueue(self, call: Call, jobs: Sequence[NewJob]) -> Effects[list[JobId]]:
         family = self._family(call.name)

@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from coord.workers.app.context import NoRetry
-from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import StepFailed, Suspended
+from coord.workers.flows.identity import READ
 from coord.workers.flows.records import (
     UNDOING,
     Record,
@@ -20,6 +20,7 @@ from coord.workers.flows.replay.run import Phase, Run
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.steps import (
     Step,
+    closure_of,
 )
 
 
@@ -32,12 +33,10 @@ class Compensation:
         self._children = children
         self.undos: list[tuple[Call, Step]] = []
         self.ends_cancelled = False
-        self._planned_digests: dict[str, bytes] = {}
 
     def plan(self, call: Call, step: Step) -> None:
         """Note a step that runs if the function fails for good or is cancelled."""
         self.undos.append((call, step))
-        self._planned_digests[call.name] = _digest(step)
         run = self._run
         run.called.add(call.name)
         if call.name not in run.journal.records:
@@ -63,13 +62,20 @@ class Compensation:
         for call, step in self.undos:
             if step.options.strict is False or self._run.journal.records[call.name].is_final:
                 continue
-            if _digest(step) != self._planned_digests[call.name]:
+            if self._has_changed(call, step):
                 note = (
                     f"the arguments of {call} were changed after it was planned. Pass a copy, or "
                     "use flow.options(strict=False).undo(...) if it should see the changes"
                 )
                 self._run.suspend_for_fix(call.line, note, cause)
                 raise Suspended
+
+    def _has_changed(self, call: Call, step: Step) -> bool:
+        # An inner function reads its variables only when it runs.
+        closure = closure_of(step.function).items()
+        read = {READ + name: each for name, each in closure if READ + name in call.arguments}
+        now = {**call.arguments, **{n: e for n, e in read.items() if call.arguments[n] is not None}}
+        return (self._run.hashed(now) or {}) != call.parts
 
     def compensate(self, undoing: Record) -> Effects[None]:
         """Run the undos, latest first, and raise the outcome."""
@@ -90,8 +96,3 @@ class Compensation:
         if not is_cancelled:
             self._run.journal.amend(UNDOING, replace(undoing, status=Status.DONE))
         raise NoRetry(cause)
-
-
-def _digest(step: Step) -> bytes:
-    values, _ = step.bound()
-    return digest_of((step.args, step.kwargs, values))

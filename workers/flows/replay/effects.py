@@ -45,7 +45,7 @@ class Turn:
 
 @frozen
 class Settled:
-    """Ask whether every other task has replayed all it can, and awaits nothing but the flow."""
+    """Wait until the journal is replayed, or no other task can come to any more of its records."""
 
 
 @define(eq=False)

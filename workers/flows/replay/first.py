@@ -63,7 +63,7 @@ class First:
         """Name a call; `lengths` are its times as they were given."""
         self._children.check_awaitable(each.id for each in choices.jobs.values())
         call = self._run.identify(Kind.FIRST, "@first", (choices.identity, lengths))
-        call.hint = digest_of((call.hint, choices.identity))  # only the times may change
+        call.hint = self._run.keyed(digest_of(choices.identity))  # only the times may change
         return self._run.match(strand, call)
 
     def winner(self, call: Call, strand: Strand, choices: Choices) -> Effects[Winner]:

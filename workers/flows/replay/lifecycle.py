@@ -1,14 +1,20 @@
 """The start and the end of a run; the package describes the states between them."""
 
+import inspect
 import logging
 from asyncio import CancelledError
+from collections.abc import Callable
+from contextlib import suppress
 from enum import Enum, auto
+from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import Declaration, Link, NoRetry, Snooze
+from coord.workers.errors import BadArguments
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.messages import (
     Answer,
@@ -18,19 +24,21 @@ from coord.workers.flows.messages import (
     Load,
     Write,
 )
+from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.records import (
+    ARGUMENTS,
     UNDOING,
     Kind,
     Record,
     Status,
     decode_record,
-    short_name,
 )
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.effects import (
     FLUSH,
     Effects,
+    T,
 )
 from coord.workers.flows.replay.failures import (
     bug_in,
@@ -38,14 +46,18 @@ from coord.workers.flows.replay.failures import (
     chain,
     has_any,
     leaves,
+    origin_of,
 )
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
 from coord.workers.flows.replay.publisher import Publisher
-from coord.workers.flows.replay.run import Phase, Run
+from coord.workers.flows.replay.run import Checked, Phase, Run
 from coord.workers.flows.replay.signals import Signals
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.replay.timers import Timers
+from coord.workers.flows.source import line_text
+from coord.workers.flows.steps import BadValue
+from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.jobs.durable import (
     ACTS,
     DEAD,
@@ -101,6 +113,7 @@ class Replay:
     def _start(self, phase: Phase) -> None:
         self.run.phase = phase
         self.run.matcher.restore()
+        self.run.rule.restore()
         self.children.restore()
 
     def _restore(self, key: str, value: bytes) -> None:
@@ -124,18 +137,26 @@ class Replay:
             notes = Change(Edit.DELETE_PREFIX, NOTES)
             yield Write((journal.forget_all(""), notes, Change(Edit.FORGET_CHILDREN, ""), alive))
             return
+        fatal = [each.order for each in journal.records.values() if each.is_fatal and not undoing]
         for name, record in list(journal.records.items()):
             if record.kind is Kind.UNDO and record.status is Status.FAILED:
                 journal.amend(name, replace(record, status=Status.PLANNED))
             elif record.is_fatal and undoing is None:
                 journal.forget(name)
+            elif (
+                fatal
+                and record.order > min(fatal)
+                and record.position > 0
+                and record.kind is not Kind.UNDO
+            ):
+                self.run.matcher.detach(name)  # it may have followed from the failure
         yield FLUSH
         yield Write((alive,))
 
     def again(self) -> "Replay":
         """Return a run that replays the records of this one, and does no new work."""
         other = Replay(self.run.link, self.run.declared, self._timer, self.run.log)
-        other.run.mark = self.run.mark
+        other.run.mark, other.run.body = self.run.mark, self.run.body
         for name, record in self.run.journal.records.items():
             other.run.journal.restore(name, record)
         other._start(Phase.FROZEN)
@@ -155,7 +176,7 @@ class Replay:
         run = self.run
         if error is not None and self._is_mistake(error):
             # A request to cancel is the way out if the data are at fault, and no fix will come.
-            is_given_up = run.must_cancel and not any(run.matcher.unreached())
+            is_given_up = run.must_cancel and not run.matcher.due
             return Exit.CANCEL if is_given_up else Exit.SUSPEND
         if run.was_cancelled:
             return Exit.CANCEL
@@ -173,7 +194,7 @@ class Replay:
         # A refused call fails the job as usual, unless that would undo its work or its parent's.
         is_refused = any(isinstance(e, Misuse) and not run.records_of(e) for e in leaves(error))
         is_child = run.link.job.group.startswith(FLOW_GROUPS)
-        return is_refused and bool(self.compensation.undos or is_child)
+        return is_refused and bool(self.compensation.undos or is_child or run.matcher.due)
 
     def _is_recorded(self, error: BaseException) -> bool:
         return all(map(self.run.records_of, leaves(error)))
@@ -198,10 +219,10 @@ class Replay:
             self.compensation.check_complete("")
         else:
             how = self._exit or self._classify(error)
+            if how in (Exit.RETURN, Exit.FAIL, Exit.CANCEL):
+                self._follow_journal(error)
             if how is Exit.RETURN:
-                run.matcher.check_early_draws()
                 run.clear_suspension()
-                self._log_unused()
                 return
             if how is Exit.CANCEL or error is None:
                 self.compensation.check_complete("")
@@ -212,7 +233,43 @@ class Replay:
             run.journal.keep(
                 UNDOING, Record(Kind.UNDOING, status, 0, run.now_unix_ms(), error=cause)
             )
+        if run.is_dry:
+            run.stop(Checked())
+        run.journal.is_held = False
         yield from self.compensation.compensate(records[UNDOING])
+
+    def _follow_journal(self, error: BaseException | None) -> None:
+        """Suspend a function that would end before the end of its journal."""
+        run = self.run
+        if run.rule.has_doubts:
+            ending = f"raises {type(error).__name__}" if error else "returns"
+            first = line_text(run.body.co_filename, run.body.co_firstlineno) if run.body else ""
+            line = origin_of(error, run.declared) if error else first
+            if found := run.rule.check(None, ending, line):
+                run.diverge(found, cause_of(error) if error else "")
+        run.rule.settle()
+
+    def with_arguments(self, body: Callable[[], T]) -> Callable[[], T]:
+        """Return the call of the function, with arguments as they were validated at its start."""
+        assert isinstance(body, partial)
+        run, (flow, *args), named = self.run, body.args, dict(body.keywords)
+        run.body = getattr(inspect.unwrap(body.func), "__code__", None)
+        if record := run.journal.records.get(ARGUMENTS):
+            with suppress(BadValue):  # a release has changed a class, so they are validated again
+                for name, kept in run.values.decode(record.value, Any, record.types).items():
+                    now = named.get(name)
+                    if name in named and (isinstance(now, BadArguments) or type(now) is type(kept)):
+                        named[name] = kept
+        elif names := named.keys() & run.declared.validated():
+            with suppress(*UNREADABLE_VALUE):
+                value, shape = run.values.encode_as({name: named[name] for name in names}, Any)
+                record = Record(Kind.ARGUMENTS, Status.DONE, value=value, types=shape)
+                run.journal.amend(ARGUMENTS, record)
+        for each in named.values():
+            if isinstance(each, BadArguments):
+                run.journal.discard()
+                raise each
+        return partial(body.func, flow, *with_stable_sets(args), **with_stable_sets(named))
 
     def _raise_unless_undone(self, how: Exit, error: BaseException) -> None:
         """Raise the outcome of a failure after which the job keeps its work."""
@@ -228,17 +285,12 @@ class Replay:
                 journal.amend(name, replace(journal.records[name], is_fatal=True))
         causes = {id(each) for each in (error, *chain(error))}
         for handled, call in run.cleanups:
-            if id(handled) in causes or isinstance(handled, CancelledError):
+            is_cleanup = id(handled) in causes or isinstance(handled, CancelledError)
+            if is_cleanup and call.kind is not Kind.UNDO and call.position > 0:
                 run.matcher.detach(call.name)
         if self._is_recorded(error):
             raise NoRetry(cause_of(error)) from None
         raise error
-
-    def _log_unused(self) -> None:
-        records = self.run.journal.records
-        if unused := [name for name in records.keys() - self.run.called if _is_work(records[name])]:
-            names = ", ".join(sorted(map(short_name, unused))[:20])
-            self.run.log.warning("recorded, but no longer called: %s", names)
 
     def leave(self, outcome: BaseException | None) -> Leave:
         """Return the last message of a run with this outcome; all later calls raise Suspended."""
@@ -250,7 +302,3 @@ class Replay:
         )
         is_ending = outcome is None or cancelled is not None
         return Leave(None, cancelled, self.run.journal.lines() if is_ending else ())
-
-
-def _is_work(record: Record) -> bool:
-    return record.kind in (Kind.STEP, Kind.ENQUEUE, Kind.SIGNAL) and record.status is Status.DONE

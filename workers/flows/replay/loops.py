@@ -13,15 +13,14 @@ from attrs import define
 from msgspec.structs import replace
 
 from coord.workers.flows.errors import misuse
-from coord.workers.flows.loop_syntax import has_loop_between, lines_of, loops_around, next_variable
+from coord.workers.flows.loop_syntax import has_loop_between, lines_of, loops_around
 from coord.workers.flows.messages import Change, Edit
 from coord.workers.flows.records import POSITIONS, Kind, Status
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
-from coord.workers.flows.replay.matching import Ambiguity
-from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.run import Checked, Run
 from coord.workers.flows.source import callers, calling_frame, short_hash
 from coord.workers.flows.steps import BadValue
 from coord.workers.jobs.durable import RECORDS
@@ -56,6 +55,7 @@ class OpenLoop:
         stack: the line of each frame that has called `saved`; empty for `flow.loop`.
         undos, spawns: how many there were before it.
         is_resumed: whether an earlier run has begun its current round.
+        is_legacy: whether an earlier version has saved its position.
     """
 
     number: int
@@ -68,6 +68,7 @@ class OpenLoop:
     position: Any
     round: int = 0
     is_resumed: bool = False
+    is_legacy: bool = False
 
     @property
     def prefix(self) -> str:
@@ -92,7 +93,6 @@ class Loops:
         if kind is None:
             kind = Any if isinstance(start, _UNTYPED) else type(start)
         call = run.identify(Kind.POSITION, f"flow.{word}", None, frame)
-        call.function = f"{frame.f_code.co_name}:{next_variable(call.code, call.offset)}"[-100:]
         stack = {each: each.f_lineno for each in callers(frame)} if word == "saved" else {}
         yield BEGIN
         self._check_alone(strand, word)
@@ -101,8 +101,8 @@ class Loops:
         loop = OpenLoop(number, call, kind, stack, undos, run.spawns, Progress(number), start)
         run.called.add(call.name)
         if record := run.journal.records.get(call.name):
-            if record.function != call.function and (record.function or not stack):
-                run.resolve(call, Ambiguity.OTHER_LOOP, call.name)
+            run.matcher.reach(call.name)
+            loop.is_legacy = record.is_legacy
             if record.hint:
                 loop.progress = msgspec.msgpack.decode(record.hint, type=Progress)
             if record.attempts:
@@ -117,10 +117,11 @@ class Loops:
         self._enter_round(strand, loop)
         return loop
 
-    def check_items(self, loop: OpenLoop, items: bytes) -> None:
+    def check_items(self, loop: OpenLoop, items: bytes, former: bytes = b"") -> None:
         """Suspend the function unless the finished rounds of a loop have had these items."""
-        if loop.round and items != loop.progress.items:
-            self._run.resolve(loop.call, Ambiguity.OTHER_ITEMS, loop.call.name)
+        if loop.round and loop.progress.items not in (items, former or items):
+            problem = "begins with other items than its finished rounds had"
+            self._run.confirm(loop.call, loop.call.name, problem, "", "same")
         loop.progress.items = items
 
     def save(self, strand: Strand, position: object, loop: OpenLoop | None = None) -> Effects[Any]:
@@ -139,6 +140,12 @@ class Loops:
         if run.spawns > loop.spawns:
             raise misuse(f"flow.{word}: a replay would lose the spawns of this round; enqueue them")
         yield BEGIN
+        loop.call.prefix, loop.call.position = strand.prefix, strand.position
+        yield from run.follow_journal(loop.call)
+        loop.call.position = 0
+        if run.is_dry:
+            run.stop(Checked())
+        run.journal.is_held = False
         yield FLUSH
         while run.journal.has_unsent and run.halt is None:  # a timer has ended meanwhile
             yield FLUSH
@@ -146,11 +153,6 @@ class Loops:
         if run.is_frozen:
             run.unrecorded = run.unrecorded or loop.call
             yield Wait()
-        # It would be forgotten, and run again. A first round may even be that of another loop.
-        if ahead := run.matcher.work_ahead(strand, or_waits=not loop.round):
-            run.resolve(loop.call, Ambiguity.PAST_LOOP, ahead)
-        if missed := [name for name in run.unreached_undos() if name.startswith(strand.prefix)]:
-            run.resolve(loop.call, Ambiguity.PAST_LOOP, missed[0])
         beside = self._forget_round(loop)
         loop.round, loop.is_resumed = loop.round + 1, False
         loop.progress.loops, loop.progress.following = self._count, b""
@@ -169,6 +171,8 @@ class Loops:
             if each is not loop and run.journal.drop(each.call.name):
                 changes.append(Change(Edit.DELETE, RECORDS + each.call.name))
         del self._open[at + 1 :]
+        for name in [name for name in run.matcher.unreached if name not in run.journal.records]:
+            run.matcher.reach(name)
         run.called.intersection_update(run.journal.records)
         run.errors.clear()
         run.cleanups.clear()
@@ -204,7 +208,9 @@ class Loops:
                 hint = msgspec.msgpack.encode(progress)
                 journal.amend(loop.call.name, replace(journal.records[loop.call.name], hint=hint))
         else:
-            is_astray = call.is_inserted or (is_first and progress.following not in (b"", mark))
+            is_astray = bool(call.following) or (
+                is_first and not loop.is_legacy and progress.following not in (b"", mark)
+            )
             if is_astray and call.name not in journal.records and mark in progress.opening:
                 raise misuse(
                     f"{call} would run again: flow.save has forgotten it, and flow.saved at "

@@ -1,93 +1,37 @@
-"""Finds the record of each call, also after the code has changed.
+"""Finds the record of each call, and knows which records the replay has yet to come to.
 
-A call owns the record of its task with the same label, function and arguments; identical calls own
-theirs in order. A call without such a record is new. Either conclusion is *ambiguous* if another
-edit explains the journal just as well, and then a person decides.
+A call owns a record of its task with the same label, function and arguments; identical calls own
+theirs in order. A wait also owns the next record if only its time differs. What follows from a call
+without a record, or from a record without a call, is decided in `divergence`.
 
 Invariants: no record is claimed twice in a run. A deterministic function whose code is unchanged
-meets no ambiguity, and a call that lost its record in a crash gets the same name again.
+claims every due record before any call begins work, and a call that lost its record in a crash gets
+the same name again.
 """
 
 import bisect
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from enum import Enum
-from itertools import chain, islice, product
+from collections.abc import Iterator
 
 from attrs import Factory, define
 from msgspec.structs import replace
 
+from coord.workers.flows.identity import differing
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status
-from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Identity, Strand
-from coord.workers.flows.source import are_swapped, find_loaded, mentions
+from coord.workers.flows.replay import legacy
+from coord.workers.flows.replay.calls import Call, Identity, Strand
+from coord.workers.flows.source import find_loaded
 
+TIMED = (Kind.SLEEP, Kind.SIGNAL, Kind.FIRST, Kind.TIMEOUT)
 _INSERTED = 2**-20  # the distance of an inserted call from the one before it
-_SLEEP_TOLERANCE_MS = 1_000
-_WAITS = (Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.TIMEOUT)
-_STEPS = (Kind.STEP, Kind.UNDO)
-_MOVABLE = (Kind.STEP, Kind.ENQUEUE, Kind.RANDOM)
-
-
-class Ambiguity(Enum):
-    """Why a record may or may not be that of a call; the text stands between the two."""
-
-    ARGUMENTS = "has other arguments than"
-    RENAMED = "may be a new name for the function of"
-    MOVED = "comes at another place than the identical call"
-    ONE_MORE = "has no record, which an added call may have taken:"
-    ONE_FEWER = "follows a call that may have taken the record of a removed one, instead of"
-    OBJECTS = "has the objects of an earlier call, but the place of"
-    NOT_CANCELLED = "was cancelled by an earlier run, but not by this one:"
-    OTHER_LOOP = "may begin another loop than that of"
-    PAST_LOOP = "begins another round, although the loop may have ended before"
-    OTHER_ITEMS = "begins with other items than the finished rounds of"
-    MOVED_AND_CHANGED = "may be a moved and changed form of"
-    OTHER_KEY = "has the function and the arguments, but not the key of"
-    OTHER_DRAW = "is an added draw, or a changed line of"
-    OTHER_TASK = "would get a new value, but may have moved here from the task of"
-    SHIFTED = "would draw other values than before, because other draws have changed; see"
-    MUTATED = "would not change its arguments again, as it did in"
-
-    @property
-    def fix(self) -> str:
-        """What to deploy."""
-        if self is Ambiguity.MUTATED:
-            return "it with strict=False if the function does not need the change"
-        return "code that fits the journal"
-
-    @property
-    def choices(self) -> tuple[str, ...]:
-        """The resolutions that are possible."""
-        match self:
-            case (
-                Ambiguity.ONE_MORE
-                | Ambiguity.NOT_CANCELLED
-                | Ambiguity.OTHER_TASK
-                | Ambiguity.PAST_LOOP
-                | Ambiguity.SHIFTED
-            ):
-                return ("new",)
-            case (
-                Ambiguity.ONE_FEWER
-                | Ambiguity.OTHER_LOOP
-                | Ambiguity.OTHER_ITEMS
-                | Ambiguity.MUTATED
-            ):
-                return ("same",)
-            case Ambiguity.OBJECTS:
-                return ()
-            case _:
-                return ("same", "new")
-
-
-Resolve = Callable[[Call, Ambiguity, str], bool]
-"""Tells whether the record with a name is that of a call, or leaves the function."""
+_TIMEOUT_TOLERANCE_MS = 1_000
+_NO_CALLS = (Kind.STATE, Kind.RANDOM, Kind.ENDING)
 
 
 @define(eq=False)
-class _Entry:
-    """A record of an earlier run; `was_in_place` if its owner skipped no other record."""
+class Entry:
+    """A record of an earlier run, and the call of this one that owns it."""
 
     name: str
     prefix: str
@@ -95,19 +39,6 @@ class _Entry:
     number: int
     record: Record
     owner: Call | None = None
-    was_in_place: bool = True
-
-    @property
-    def identity(self) -> Identity:
-        return self.label, self.record.function, self.record.digest
-
-    @property
-    def traits(self) -> tuple[object, ...]:
-        """What a changed call may still share with it: the label, or function and arguments."""
-        record = self.record
-        if record.kind not in _MOVABLE or record.status is Status.ABANDONED:
-            return ()
-        return self.label, (record.function or record.keyed_function or self.label, record.digest)
 
 
 @define
@@ -117,353 +48,143 @@ class _History:
     Attributes:
         unclaimed: by label, in the order of their names.
         sequence: those with a position, in its order.
-        unqualified: claimed records that name no function, by label and digest.
-        displaced: the hints of records whose owners have other objects.
-        latest: the last one that was claimed.
     """
 
-    by_identity: dict[tuple[Identity, int], _Entry] = Factory(dict)
-    unclaimed: dict[str, OrderedDict[_Entry, None]] = Factory(lambda: defaultdict(OrderedDict))
-    sequence: list[_Entry] = Factory(list)
-    unqualified: dict[tuple[str, bytes], _Entry] = Factory(dict)
-    displaced: set[tuple[Identity, bytes]] = Factory(set)
-    latest: _Entry | None = None
-
-    @property
-    def is_replayed(self) -> bool:
-        """Whether the function has come as far as before."""
-        return not self.sequence or self.sequence[-1].owner is not None
-
-    def after(self, position: float) -> _Entry | None:
-        at = bisect.bisect_right(self.sequence, position, key=_position)
-        return self.sequence[at] if at < len(self.sequence) else None
-
-    def next_identical(self, entry: _Entry) -> _Entry | None:
-        found = self.by_identity.get((entry.identity, entry.record.occurrence + 1))
-        return found if found is not None and found.owner is None else None
+    by_identity: dict[tuple[Identity, int], Entry] = Factory(dict)
+    unclaimed: dict[str, OrderedDict[Entry, None]] = Factory(lambda: defaultdict(OrderedDict))
+    sequence: list[Entry] = Factory(list)
 
 
 class Matcher:
     """Gives the calls of one run their names.
 
-    `identifier_of` returns the Python name of a job function, or None if it is not declared.
+    Attributes:
+        entries: the records of the calls of earlier runs, by name.
+        unreached: those that no call has claimed.
+        due: those of them that the replay must come to, oldest first.
+        displaced: for the hints of records whose owners have other ones, the names of the records.
     """
 
-    def __init__(
-        self, journal: Journal, resolve: Resolve, identifier_of: Callable[[str], str | None]
-    ) -> None:
+    def __init__(self, journal: Journal, *, is_lenient: bool) -> None:
+        self.is_lenient = is_lenient
         self._journal = journal
-        self._resolve = resolve
-        self._identifier_of = identifier_of
-        self.early_draws: list[Call] = []
-        """New draws that were made while another task could still claim a similar record."""
         self._histories: dict[str, _History] = {}
-        self._unreached: dict[Identity, dict[_Entry, None]] = defaultdict(dict)
-        self._by_trait: dict[object, dict[_Entry, None]] | None = None
-        """The same entries. Most replays claim all before a new call, and never need this index."""
+        self.entries: dict[str, Entry] = {}
+        self.unreached: dict[str, Entry] = {}
+        self.due: dict[str, Entry] = {}
+        self.displaced: dict[tuple[Identity, bytes], str] = {}
 
     def restore(self) -> None:
         """Index the journal, once that is loaded."""
-        entries = []
-        for name, record in self._journal.records.items():
-            path, _, last = name.rpartition("/")
+        for name, record in sorted(self._journal.records.items(), key=lambda each: each[1].order):
+            path, _, last = (record.alias or name).rpartition("/")
             label, _, number = last.rpartition("#")
-            if path and label and number.isdecimal() and record.kind is not Kind.STATE:
-                entries.append(_Entry(name, path + "/", label, int(number), record))
-        for entry in sorted(entries, key=lambda entry: entry.number):
+            is_call = path and number.isdecimal() and record.kind not in _NO_CALLS
+            if is_call or (record.kind is Kind.POSITION and record.attempts):
+                entry = self.entries[name] = Entry(name, path + "/", label, int(number), record)
+                if record.position != RETIRED:
+                    self.unreached[name] = entry
+                if _is_due(record):
+                    self.due[name] = entry
+        for entry in sorted(self.unreached.values(), key=lambda entry: entry.number):
             if (history := self._histories.get(entry.prefix)) is None:
                 history = self._histories[entry.prefix] = _History()
-            identity, position = entry.identity, entry.record.position
-            history.by_identity[identity, entry.record.occurrence] = entry
-            if position >= 0:
-                history.unclaimed[entry.label][entry] = self._unreached[identity][entry] = None
-            if position > 0:
+            record = entry.record
+            identity = entry.label, record.function, record.digest
+            history.by_identity[identity, record.occurrence] = entry
+            history.unclaimed[entry.label][entry] = None
+            if record.position > 0:
                 history.sequence.append(entry)
         for history in self._histories.values():
             history.sequence.sort(key=_position)
 
-    def unreached(self) -> Iterator[tuple[str, Record]]:
-        """Yield the records of earlier runs that no call of this one has claimed."""
-        records = self._journal.records
-        for entries in self._unreached.values():
-            yield from ((each.name, records[each.name]) for each in entries if each.name in records)
+    def find(self, strand: Strand, call: Call) -> Entry | None:
+        """Return the record of a call, without claiming it."""
+        history = self._histories.get(strand.prefix)
+        if history is None or not history.unclaimed[call.label]:
+            return None
+        first = next(iter(history.unclaimed[call.label]))
+        if not first.record.occurrence and is_same(first.record, call):  # of version 0.3.0
+            return first if first.number < self._free_number(strand, call.label) else None
+        head = next((each for each in self.ahead(strand) if each.label == call.label), None)
+        if head and head.record.position <= strand.position + 1 and is_same(head.record, call):
+            return head
+        retimed = head if head and _is_retimed(head.record, call) else None
+        if call.is_added and call.kind in (*TIMED, Kind.NOW):  # a later wait may look the same
+            is_own = head and (head.record.position % 1 or is_same(head.record, call))
+            return head if is_own else None
+        free = self._free_number(strand, call.label)
+        retimed = retimed if retimed and retimed.number < free else None
+        # Where records may be passed over, the next one may be that of a removed wait.
+        if retimed and not (self.is_lenient or retimed.record.is_legacy):
+            return retimed
+        occurrence = strand.occurrences.get(call.identity, 0) + 1
+        exact = history.by_identity.get((call.identity, occurrence))
+        if exact and exact.owner is None and is_same(exact.record, call):
+            return exact
+        for entry in history.unclaimed[call.label]:
+            if entry.number > free:  # the call has lost its record, and later ones have not
+                break
+            if is_same(entry.record, call):
+                return entry
+        return retimed
 
-    def match(self, strand: Strand, call: Call) -> None:
-        """Give a call the name of its record, or a new one."""
+    def ahead(self, strand: Strand) -> Iterator[Entry]:
+        """Yield the unclaimed records that follow in a strand, up to the first that is due."""
+        sequence = history.sequence if (history := self._histories.get(strand.prefix)) else []
+        for at in range(bisect.bisect(sequence, strand.position, key=_position), len(sequence)):
+            if (entry := sequence[at]).owner is None:
+                yield entry
+                if entry.name in self.due:
+                    return
+
+    def unclaimed(self, prefix: str, label: str) -> Iterator[Entry]:
+        """Yield the records of a strand that have a label, and no owner."""
+        return iter(history.unclaimed[label] if (history := self._histories.get(prefix)) else ())
+
+    def claim(self, strand: Strand, call: Call, entry: Entry) -> None:
+        """Give a call a record."""
+        record = entry.record
+        self._count(strand, call)
+        call.name, call.position, entry.owner = entry.name, record.position, call
+        self.reach(entry.name)
+        if record.hint != call.hint and call.kind not in TIMED and not record.is_legacy:
+            self.displaced[call.identity, record.hint] = entry.name
+        if record.position > 0 and entry.prefix == strand.prefix:
+            strand.position = record.position
+
+    def reach(self, name: str) -> None:
+        """Note that the replay has come to a record."""
+        self.due.pop(name, None)
+        if entry := self.unreached.pop(name, None):
+            del self._histories[entry.prefix].unclaimed[entry.label][entry]
+
+    def place(self, strand: Strand, call: Call) -> None:
+        """Give a call without a record a name, and a position before the next record."""
         self._count(strand, call)
         history = self._histories.get(strand.prefix)
-        if history is None:
-            strand.position += 1
-        elif entry := self._identical(strand, history, call) or self._similar(
-            strand, history, call
-        ):
-            self._advance(strand, history, call, entry)
-            self._claim(call, entry)
-            return
+        ahead = list(self.ahead(strand)) if self.due else []
+        if ahead and ahead[-1].name in self.due:
+            call.following, room = ahead[-1].name, ahead[0].record.position - strand.position
+            is_lost = ahead[0].record.position >= int(strand.position) + 2  # which has left a gap
+            strand.position = (
+                int(strand.position) + 1 if is_lost else strand.position + min(_INSERTED, room / 2)
+            )
         else:
-            self._place(strand, history, call)
+            last = history.sequence[-1].record.position if history and history.sequence else 0
+            strand.position = int(max(strand.position, last)) + 1
         number = strand.numbers[call.label] = self._free_number(strand, call.label)
         call.name, call.position = f"{strand.prefix}{call.label}#{number}", strand.position
 
-    def work_ahead(self, strand: Strand, *, or_waits: bool) -> str:
-        """Return a finished step or enqueue, or a wait, that a strand has not come to, if any."""
-        history = self._histories.get(strand.prefix)
-        for entry in history.sequence if history and not history.is_replayed else ():
-            record = entry.record
-            is_work = record.kind in (Kind.STEP, Kind.ENQUEUE) and record.status is Status.DONE
-            is_work |= or_waits and record.kind in _WAITS
-            if is_work and entry.owner is None and record.position > strand.position:
-                return entry.name
-        return ""
-
-    def may_have_record(self, strand: Strand, call: Call) -> bool:
-        """Tell whether an earlier run has made a call like this one, which is not matched yet."""
-        history = self._histories.get(strand.prefix)
-        entries = history.unclaimed[call.label] if history else ()
-        return any(_has_same_arguments(each.record, call) for each in entries)
-
-    def has_unclaimed(self, strand: Strand, label: str) -> bool:
-        """Tell whether a strand has records with a label that no call has claimed yet."""
-        history = self._histories.get(strand.prefix)
-        return history is not None and bool(history.unclaimed[label])
-
-    def is_recorded_elsewhere(self, call: Call) -> bool:
-        """Tell whether a new call may have an unclaimed record at another place or key."""
-        return bool(self._unreached) and any(self._elsewhere(call))
-
-    def match_elsewhere(self, call: Call) -> None:
-        """Give a new call that record, if it is its own; for a step, all tasks have replayed."""
-        entry, doubt = next(self._elsewhere(call), (None, None))
-        if entry and doubt and self._resolve(call, doubt, entry.name):
-            self._claim(call, entry)
-        elif entry is None and call.kind is Kind.RANDOM and any(self._candidates(call)):
-            self.early_draws.append(call)
-
-    def check_early_draws(self) -> None:
-        """Ask about early draws if such a record is left, now that all tasks have replayed."""
-        for call in self.early_draws:
-            for entry, _ in islice(self._candidates(call), 1):
-                self._resolve(call, Ambiguity.OTHER_TASK, entry.name)
-
-    def _elsewhere(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
-        """Yield the records that a new call may own, the most likely first."""
-        for entry, doubt in self._candidates(call):
-            # A draw cannot wait until the other tasks have claimed their records.
-            if not (call.kind is Kind.RANDOM and self._may_be_claimed(entry, call.prefix)):
-                yield entry, doubt
-
-    def _may_be_claimed(self, entry: _Entry, prefix: str) -> bool:
-        are_in_main_task = entry.prefix.count("/") == prefix.count("/") == 1
-        return not (are_in_main_task or self._histories[entry.prefix].is_replayed)
-
-    def _candidates(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
-        records = self._journal.records  # without those of finished rounds
-        return (each for each in self._resembling(call) if each[0].name in records)
-
-    def _resembling(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
-        prefix = call.prefix
-        for entry in self._unreached.get(call.identity, ()):
-            if entry.prefix != prefix:
-                yield entry, Ambiguity.MOVED
-        if (function := call.function or call.keyed_function) and call.strict is not False:
-            bare = function.replace(":", ".").rpartition(".")[2]  # all that version 0.3.0 has kept
-            for name, digest in product((function, bare), (call.digest, *call.former_digests)):
-                for entry in self._with_trait((name, digest)):
-                    if entry.label != call.label:
-                        yield entry, Ambiguity.OTHER_KEY
-        for entry in self._with_trait(call.label):
-            record = entry.record
-            # `_similar` has asked about the others of its own strand.
-            is_missed = entry.prefix != prefix or self._histories[prefix].is_replayed
-            is_alike = _is_same_function(record.function, call.function)
-            if is_missed and is_alike and record.position > 0:
-                yield entry, Ambiguity.MOVED_AND_CHANGED
-
-    def _with_trait(self, trait: object) -> Iterable[_Entry]:
-        if self._by_trait is None:
-            self._by_trait = defaultdict(dict)
-            for entry in chain.from_iterable(self._unreached.values()):
-                for each in entry.traits:
-                    self._by_trait[each][entry] = None
-        return self._by_trait.get(trait, ())
-
-    # --- calls with a record ---
-
-    def _identical(self, strand: Strand, history: _History, call: Call) -> _Entry | None:
-        """Return the record with the identity of a call."""
-        while entry := history.by_identity.get((call.identity, call.occurrence)):
-            if entry.owner is not None:
-                if call.strict is not False and entry.owner.hint != (call.hint or None):
-                    self._resolve(call, Ambiguity.ONE_MORE, entry.name)
-                return None
-            if entry.record.position != RETIRED:
-                doubt = Ambiguity.MOVED if _may_be_of_removed_call(strand, history, entry) else None
-                if _may_be_other_timeout(entry.record, call):
-                    doubt = Ambiguity.ARGUMENTS
-                if doubt is None or self._resolve(call, doubt, entry.name):
-                    return entry
-                self._retire(entry)
-            self._count(strand, call)
-        return None
-
-    def _similar(self, strand: Strand, history: _History, call: Call) -> _Entry | None:
-        """Return the record of a call whose identity is incomplete, or has changed."""
-        free, changed = self._free_number(strand, call.label), None
-        for entry in history.unclaimed[call.label]:
-            record = entry.record
-            if entry.number > free:  # the call has lost its record, and later ones have not
-                break
-            if not _is_same_function(record.function, call.function):
-                continue
-            if _has_same_arguments(record, call):
-                if self._is_other_sleep(history, call, entry):
-                    self._retire(entry)
-                    return self._similar(strand, history, call)
-                return entry
-            is_next = entry is history.after(strand.position)
-            if is_next and call.kind in _WAITS and _is_same_line(record, call):
-                return entry  # the same line with another time: the recorded time holds
-            is_removed = history.is_replayed and 0 < record.position < strand.position
-            if not is_removed and (changed is None or is_next):
-                changed = entry
-            if changed and call.strict is False:
-                break
-        if changed and self._resolve(call, Ambiguity.ARGUMENTS, changed.name):
-            return changed if call.strict is False else self._rebind(call, changed)
-        find_renamed = self._renamed_child if call.kind is Kind.ENQUEUE else self._renamed
-        renamed = find_renamed(strand, history, call)
-        if renamed and self._resolve(call, Ambiguity.RENAMED, renamed.name):
-            return renamed
-        return None
-
-    def _is_other_sleep(self, history: _History, call: Call, entry: _Entry) -> bool:
-        """Tell by their lengths whether a sleep of version 0.3.0 is that of a removed call."""
-        duration_ms = call.duration_ms
-        if duration_ms is None or entry.record.occurrence:
-            return False
-
-        def fits(other: _Entry) -> bool:
-            length_ms = other.record.due_unix_ms - other.record.started_unix_ms
-            return abs(length_ms - duration_ms) <= _SLEEP_TOLERANCE_MS
-
-        if entry.record.status is not Status.DONE or fits(entry):
-            return False
-        is_ambiguous = any(map(fits, history.unclaimed[call.label]))
-        return is_ambiguous and not self._resolve(call, Ambiguity.ARGUMENTS, entry.name)
-
-    @staticmethod
-    def _renamed(strand: Strand, history: _History, call: Call) -> _Entry | None:
-        """Return a record of a function that no longer exists, which a call may have replaced."""
-        if not call.function:
-            return None
-        following = history.after(strand.position)
-        for entries in history.unclaimed.values():
-            for entry in entries:
-                record = entry.record
-                if record.kind is not call.kind or record.function in ("", call.function):
-                    break
-                if entry is following or (record.digest == call.digest and following):
-                    is_gone = find_loaded(record.function) is None
-                    if is_gone or _is_same_function(record.function, call.function):
-                        return entry
-                    break
-        return None
-
-    def _renamed_child(self, strand: Strand, history: _History, call: Call) -> _Entry | None:
-        """Return the enqueue of a job that the caller no longer names, and a call may replace.
-
-        The old job often stays declared, for those of its calls that still wait.
-        """
-        if history.sequence and history.is_replayed:
-            return None
-        following = history.after(strand.position)
-        oldest = (each for entries in history.unclaimed.values() for each in islice(entries, 1))
-        for entry in filter(None, (following, *oldest)):
-            if entry.record.kind is Kind.ENQUEUE and entry.label != call.label and not entry.owner:
-                job = entry.label.removeprefix(ENQUEUE_LABEL)
-                identifier = self._identifier_of(job)
-                is_suspect = identifier is None or entry is following
-                if is_suspect and not mentions(call.code, job, identifier):
-                    return entry
-        return None
-
-    def _advance(self, strand: Strand, history: _History, call: Call, entry: _Entry) -> None:
-        """Move a strand to the record of its next call, and check what that skips."""
-        record = entry.record
-        if call.kind in _STEPS and record.hint != call.hint and call.strict is not False:
-            if (call.identity, call.hint) in history.displaced:
-                self._resolve(call, Ambiguity.OBJECTS, entry.name)
-            history.displaced.add((call.identity, record.hint))
-        if not record.occurrence:
-            history.unqualified[entry.label, record.digest] = entry
-        if record.position <= 0:
-            return
-        if record.position != strand.position + 1:
-            entry.was_in_place = entry is history.after(strand.position)
-            skipped = history.latest and history.next_identical(history.latest)
-            if skipped and strand.position < skipped.record.position < record.position:
-                self._resolve(call, Ambiguity.ONE_FEWER, skipped.name)
-        strand.position, history.latest = record.position, entry
-
-    def _claim(self, call: Call, entry: _Entry) -> None:
-        call.name, call.position, entry.owner = entry.name, entry.record.position, call
-        self._withdraw(entry)
-
-    def _withdraw(self, entry: _Entry) -> None:
-        self._histories[entry.prefix].unclaimed[entry.label].pop(entry, None)
-        identity = entry.identity
-        self._unreached[identity].pop(entry, None)
-        if not self._unreached[identity]:
-            del self._unreached[identity]
-        if self._by_trait is not None:
-            for each in entry.traits:
-                self._by_trait[each].pop(entry, None)
-
-    def _rebind(self, call: Call, entry: _Entry) -> _Entry:
-        """Give a record the identity of a call, for later runs."""
-        record = replace(entry.record, digest=call.digest, hint=call.hint or entry.record.hint)
-        self._journal.amend(entry.name, replace(record, occurrence=call.occurrence))
-        return entry
-
-    def _retire(self, entry: _Entry) -> None:
-        self._withdraw(entry)
-        self._journal.amend(entry.name, replace(entry.record, position=RETIRED))
-
-    def detach(self, name: str) -> None:
-        """Note that the next run need not come to a call, or may do so at another place."""
-        record = self._journal.records.get(name)
-        if record is not None and record.position > 0 and record.kind is not Kind.UNDO:
-            self._journal.amend(name, replace(record, position=DETACHED))
-
-    # --- new calls ---
-
-    def _place(self, strand: Strand, history: _History, call: Call) -> None:
-        """Move a strand to the position of a call without a record."""
-        for digest in (call.digest, *call.former_digests):
-            old = history.unqualified.get((call.label, digest))
-            is_taken = old and old.owner and old.owner.function != call.function
-            if old and is_taken and any(history.unclaimed.values()):
-                self._resolve(call, Ambiguity.ONE_MORE, old.name)
-        if (call.identity, call.hint) in history.displaced:
-            self._resolve(call, Ambiguity.OBJECTS, history.by_identity[call.identity, 1].name)
-        following = history.after(strand.position)
-        if following is None or history.is_replayed:
-            last = history.sequence[-1].record.position if history.sequence else 0
-            strand.position = int(max(strand.position, last)) + 1
-            call.is_inserted = not history.sequence and any(history.unclaimed.values())
-        elif following.record.position >= int(strand.position) + 2:
-            strand.position = int(strand.position) + 1  # the gap that its lost record has left
-        else:
-            twin = history.by_identity.get((call.identity, call.occurrence - 1))
-            was_original = twin is not None and twin.record.position % 1 == 0
-            if twin and was_original and (twin is history.latest or not twin.was_in_place):
-                self._resolve(call, Ambiguity.ONE_MORE, twin.name)
-            strand.position += min(_INSERTED, (following.record.position - strand.position) / 2)
-            call.is_inserted = True
+    def detach(self, name: str, position: int = DETACHED) -> None:
+        """Note that no run needs to come to a record, although a call may still own it."""
+        if (record := self._journal.records.get(name)) is not None:
+            self._journal.amend(name, replace(record, position=position))
+        self.due.pop(name, None)
 
     @staticmethod
     def _count(strand: Strand, call: Call) -> None:
-        identity = call.identity
+        identity, call.prefix = call.identity, strand.prefix
         call.occurrence = strand.occurrences[identity] = strand.occurrences.get(identity, 0) + 1
 
     def _free_number(self, strand: Strand, label: str) -> int:
@@ -473,46 +194,47 @@ class Matcher:
         return number
 
 
-def _position(entry: _Entry) -> float:
+def _position(entry: Entry) -> float:
     return entry.record.position
 
 
-def _may_be_of_removed_call(strand: Strand, history: _History, entry: _Entry) -> bool:
-    """Tell whether the function has passed a record, and the call may be a later identical one."""
-    if not 0 < entry.record.position < strand.position:
+def _is_due(record: Record) -> bool:
+    """Tell whether a replay must come to a record; not if nothing has followed from its call."""
+    if record.kind is Kind.TIMEOUT and record.status is not Status.DONE:
         return False
-    return history.is_replayed or history.next_identical(entry) is not None
+    is_idle = record.kind in (Kind.NOW, Kind.REMOVAL) or record.status is Status.ABANDONED
+    return not is_idle and (record.position >= 0 or record.kind is Kind.POSITION)
 
 
-def _is_same_line(record: Record, call: Call) -> bool:
-    """Tell whether a wait stands where that of a record did, and has not changed places."""
-    return b"" != call.hint == record.hint and not are_swapped(record.constants, call.constants)
+def is_same(record: Record, call: Call) -> bool:
+    """Tell whether a record has the function and the arguments of a call."""
+    return has_arguments(record, call) and is_same_function(record.function, call.function)
 
 
-def timeout_hint(site: bytes, length_ms: int) -> bytes:
-    """Return the hint of a timeout. Its length comes from a clock, so it cannot be in a digest."""
-    return site + length_ms.to_bytes(8)
+def has_arguments(record: Record, call: Call) -> bool:
+    """Tell whether a record has the arguments of a call."""
+    if call.kind is Kind.TIMEOUT:  # its length comes from a clock, so it cannot be in a digest
+        difference_ms = int.from_bytes(record.hint[-8:]) - int.from_bytes(call.hint)
+        return abs(difference_ms) <= _TIMEOUT_TOLERANCE_MS
+    if record.is_legacy:
+        return legacy.has_arguments(record, call)
+    if record.digest == call.digest or record.digest == call.unkeyed_digest:
+        return True
+    has_parts = bool(record.parts or call.parts) and bool(record.digest and call.digest)
+    return has_parts and not differing(record.parts, call.parts, call.defaults(record.parts))
 
 
-def _may_be_other_timeout(record: Record, call: Call) -> bool:
-    """Tell whether a timeout differs from its record in both its place and its length."""
-    if call.kind is not Kind.TIMEOUT or not record.hint[:-8]:
-        return False
-    if record.hint[:-8] == call.hint[:-8] and not are_swapped(record.constants, call.constants):
-        return False
-    difference_ms = int.from_bytes(record.hint[-8:]) - int.from_bytes(call.hint[-8:])
-    return abs(difference_ms) > _SLEEP_TOLERANCE_MS
+def _is_retimed(record: Record, call: Call) -> bool:
+    """Tell whether a record may be of the same wait with another time."""
+    if call.kind is Kind.FIRST:
+        return record.line == call.line if record.is_legacy else record.hint == call.hint
+    return call.kind in TIMED
 
 
-def _is_same_function(recorded: str, called: str) -> bool:
+def is_same_function(recorded: str, called: str) -> bool:
+    """Tell whether two qualified names mean one function, which may have moved."""
     if recorded == called or not (recorded and called):
         return True
-    found = find_loaded(recorded)  # its former module may import it from the new one
-    is_method = "." in recorded.partition(":")[2]  # which two classes may have inherited
-    return found is not None and not is_method and found is find_loaded(called)
-
-
-def _has_same_arguments(record: Record, call: Call) -> bool:
-    if not (record.digest or record.occurrence):  # version 0.3.0 kept none for waits and undos
-        return True
-    return record.digest == call.digest or record.digest in call.former_digests
+    old, new = (each.partition(":")[2].rpartition("<locals>.")[2] for each in (recorded, called))
+    # Its former module may import it from the new one.
+    return old == new and find_loaded(recorded) in (None, find_loaded(called))

@@ -2,22 +2,25 @@
 
 import hashlib
 import logging
+import re
 import sys
 from asyncio import CancelledError
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
-from types import FrameType
+from functools import cached_property
+from types import CodeType, FrameType, NoneType
 from typing import Any, NoReturn
 
-from attrs import evolve
 from msgspec.structs import replace
 
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import checkable
 from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze
+from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
 from coord.workers.flows.digests import Digester
 from coord.workers.flows.errors import Cancelled, Suspended
+from coord.workers.flows.identity import Hasher, Parts
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import (
     Answer,
@@ -26,16 +29,18 @@ from coord.workers.flows.messages import (
 )
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
+    PASSED,
     RECORDS_MAX,
-    RESOLUTIONS,
     SUSPENDED,
+    UNDOING,
     UNREADABLE_NOTE,
     Kind,
     Record,
     Status,
     short_name,
 )
-from coord.workers.flows.replay.calls import Call, Strand
+from coord.workers.flows.replay.calls import Call, Strand, is_added_here
+from coord.workers.flows.replay.divergence import Divergence, Rule, resolution_name
 from coord.workers.flows.replay.effects import (
     BEGIN,
     FLUSH,
@@ -47,16 +52,9 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.failures import bug_in, is_expected, origin_of
-from coord.workers.flows.replay.matching import Ambiguity, Matcher
-from coord.workers.flows.source import (
-    call_site,
-    callers,
-    calling_frame,
-    code_version,
-    constants_of,
-    line_text,
-    short_hash,
-)
+from coord.workers.flows.replay.legacy import Draws
+from coord.workers.flows.replay.matching import Matcher, is_same
+from coord.workers.flows.source import callers, calling_frame, line_text, short_hash
 from coord.workers.flows.steps import encode_value, message_of, trace_of
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.checks import TIME_MS_MAX
@@ -66,10 +64,11 @@ from coord.workers.jobs.durable import (
 from coord.workers.jobs.job import JOURNAL_FORMAT
 
 LINGER_MS = 1_000
-MISFIT_MS = 2_000  # after which any worker tries again to read a record that this one cannot
-RECHECK_MS_MAX = 3_600_000  # a suspended function is replayed ever more rarely, down to this
-_TIMED = (Kind.SLEEP, Kind.SIGNAL, Kind.FIRST, Kind.TIMEOUT)
-_ADVICE = {"same": "to go on with the record", "new": "to make the call"}
+STORAGE_AGAIN_MS = 2_000
+# A suspended function is woken when the workers change. These are for causes that pass otherwise.
+RECHECK_MS_MIN, RECHECK_MS_MAX = 60_000, 86_400_000
+_RESULT_LABEL = re.compile(r"@result\.\w+")  # which differs from job to job
+_ADVICE = {"same": "to go on with the record", "new": "to follow the code"}
 
 
 class Phase(Enum):
@@ -79,6 +78,10 @@ class Phase(Enum):
     RUNNING = auto()
     UNWINDING = auto()
     FROZEN = auto()
+
+
+class Checked(BaseException):
+    """Ends a replay that must do no work, where it would begin with a call or with its undos."""
 
 
 class _MustCancel(Exception):
@@ -102,14 +105,20 @@ class Run:
         on_call: is shown each call after it was matched.
         has_begun: whether the run has come to new work.
         unrecorded: the first call without a record that was frozen.
-        differing: calls whose arguments differ from the recorded ones.
+        early_calls: how many calls are at work before the end of the journal.
+        body: the code of the function.
+        is_dry: whether it only checks the code, and must begin no work.
     """
 
     def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
         self.journal = Journal()
-        self.matcher = Matcher(self.journal, self.resolve, self._identifier_of)
-        self.values = Values(declared.codecs, link.job.name)
+        self.matcher = Matcher(self.journal, is_lenient=declared.is_lenient)
+        self.values = Values(declared.codecs, link.job.name, is_lenient=declared.is_lenient)
+        self.rule = Rule(self.journal, self.matcher, self.values.changed_fields)
         self.digester = Digester()
+        self.hasher = Hasher()
+        self.body: CodeType | None = None
+        self.is_dry = False
         self.mark = replace(mark_of(link.job, declared.version), format=JOURNAL_FORMAT)
         self.main = Strand()
         self.cancel: str | None = None
@@ -125,7 +134,7 @@ class Run:
         self._suspended_unix_ms = 0
         self.has_begun = False
         self.unrecorded: Call | None = None
-        self.differing: list[Call] = []
+        self.early_calls = 0
         self.called: set[str] = set()
         self.link = link
         self.declared = declared
@@ -137,6 +146,11 @@ class Run:
         self.open_calls = 0
         self.errors: dict[object, tuple[object, tuple[str, ...]]] = {}
         """The records behind recorded errors, by the identity of the error or the failed job."""
+
+    @cached_property
+    def old_draws(self) -> Draws:
+        """The random values that an earlier version has recorded."""
+        return Draws(self)
 
     @property
     def is_frozen(self) -> bool:
@@ -180,75 +194,116 @@ class Run:
         self.check()
         frame = frame or calling_frame()
         line = line_text(frame.f_code.co_filename, frame.f_lineno)
-        call = Call(kind, label, line, frame.f_code, frame.f_lasti)
+        call = Call(kind, label, line, frame.f_code, frame.f_lasti, is_added_here.get())
         if arguments is not None:
-            call.digest = self.digester.digest(arguments)
-        if kind in _TIMED:
-            call.hint, call.constants = call_site(frame), constants_of(frame)
+            call.unkeyed_digest = self.digester.digest(arguments)
+            call.digest = self.keyed(call.unkeyed_digest)
         return call
+
+    def keyed(self, digest: bytes) -> bytes:
+        """Return a hash as it is stored: with codecs, short arguments cannot be guessed from it."""
+        codecs = self.declared.codecs
+        secret = codecs.fingerprint(digest) if codecs and digest else digest
+        return digest if secret == digest else short_hash(secret)
+
+    def hashed(self, arguments: Mapping[str, object], *, is_exact: bool = True) -> Parts | None:
+        """Return the hashes of arguments as they are stored; None if they cannot be encoded."""
+        parts = self.hasher.parts(arguments, is_exact=is_exact)
+        return (
+            parts and {n: self.keyed(e) for n, e in parts.items()}
+            if self.declared.codecs
+            else parts
+        )
+
+    def give(self, call: Call, arguments: Mapping[str, object], *, is_exact: bool = True) -> None:
+        """Make some arguments part of the identity of a call."""
+        parts = self.hasher.parts(arguments, is_exact=is_exact)
+        call.arguments, call.parts = arguments, parts or {}
+        if parts is not None:
+            said = b"".join(name.encode() + each for name, each in parts.items())
+            call.digest = call.unkeyed_digest = short_hash(said)
+            if self.declared.codecs:
+                call.digest = self.keyed(call.digest)
+                call.parts = {name: self.keyed(each) for name, each in parts.items()}
 
     def match(self, strand: Strand, call: Call) -> Call:
         """Give a call the name of its record, and return it."""
-        codecs = self.declared.codecs
-        if codecs and call.digest and (secret := codecs.fingerprint(call.digest)) != call.digest:
-            call.former_digests += (call.digest,)  # from which short arguments could be guessed
-            call.digest = short_hash(secret)
-            if call.hint and call.kind in (Kind.STEP, Kind.UNDO):
-                call.hint = short_hash(codecs.fingerprint(call.hint))
         handled = sys.exception()
         bug = None if handled is None else self._unexpected_bug(handled)
-        if bug is not None and not self.matcher.may_have_record(strand, call):
+        if bug is not None and self.matcher.find(strand, call) is None:
             self.suspend_for_bug(bug)  # before `finally` or `except Exception` undoes anything
             raise Suspended
-        self.matcher.match(strand, call)
+        self.rule.match(strand, call)
         if handled is not None:
             self.cleanups.append((handled, call))
         if self.on_call is not None:
             self.on_call(strand, call)
         return call
 
-    def _identifier_of(self, job: str) -> str | None:
-        app: Any = self.declared.app
-        return getattr(app.job_type(job).function, "__name__", job) if app.find(job) else None
-
     def _unexpected_bug(self, handled: BaseException) -> BaseException | None:
         bug, trace = bug_in(handled, self.declared), handled.__traceback__
         is_caught = bug is not None and is_expected(bug, callers(trace and trace.tb_frame))
         return None if is_caught else bug
 
-    def resolve(self, call: Call, ambiguity: Ambiguity, name: str) -> bool:
-        """Tell whether a record is that of a call; suspend the function if nobody has decided."""
-        record, job = self.journal.records[name], self.link.id
-        if ambiguity is Ambiguity.ARGUMENTS and call.kind is Kind.RANDOM:
-            ambiguity = Ambiguity.OTHER_DRAW
-        problem = f"{call} {ambiguity.value} {short_name(name)}, recorded at {record.line}"
-        redo = f"coord job redo {job} --from '{short_name(name)}'"
-        if ambiguity is Ambiguity.ARGUMENTS and call.strict is False:
-            if not record.note:
-                note = f"called with other arguments at {call.line}"
-                self.journal.amend(name, replace(record, note=note))
-                self.log.warning("%s; the record stands", problem)
-                self.has_begun = True  # which keeps this line in the log
-            return True
-        # A decision holds for this place in this code, so also for the other rounds of a loop.
-        # Once later calls are recorded, a moved and changed call looks like a changed one.
-        question = Ambiguity.ARGUMENTS if ambiguity is Ambiguity.MOVED_AND_CHANGED else ambiguity
-        place = f"{call.label} {call.offset} {question.name}".encode() + code_version(call.code)
-        resolution = RESOLUTIONS + short_hash(place).hex()
-        decided = self.journal.records.get(resolution)
-        if decided is not None and decided.note in ambiguity.choices:
-            return decided.note == "same"
-        if ambiguity is Ambiguity.ARGUMENTS:
-            self.differing.append(evolve(call, name=name))
-            if call.strict:
-                self.stop(
-                    NoRetry(f"{problem}. Fix the code and retry, or forget the record: {redo}")
-                )
-        ways = [f"`coord job resolve {job} {each}` {_ADVICE[each]}" for each in ambiguity.choices]
-        advice = ", or ".join(ways) or f"`{redo}` to repeat the work from there"
-        note = f"{problem}. Deploy {ambiguity.fix}, or use {advice}"
-        self.suspend_for_fix(call.line, note, "", resolution if ways else None, ambiguity.choices)
+    def confirm(self, call: Call, name: str, problem: str, fix: str, choice: str) -> None:
+        """Suspend the function, unless a person has accepted a problem of a call with a record."""
+        if not self.rule.is_decided(call, problem, choice):
+            resolution = resolution_name(call.label, call.line, problem)
+            said = f"{call.label} at {call.line} {problem}"
+            self.diverge(Divergence(call.line, said, name, fix, resolution, (choice,)))
+
+    def diverge(self, found: Divergence, trace: str = "") -> NoReturn:
+        """Suspend the function because it has left its journal."""
+        job, name = self.link.id, short_name(found.record)
+        problem = (
+            f"{found.problem}: see {name}, recorded at {self.journal.records[found.record].line}"
+        )
+        if found.call is not None and found.call.strict:
+            redo = f"coord job redo {job} --from '{name}'"
+            self.journal.discard()
+            self.stop(NoRetry(f"{problem}. Fix the code and retry, or forget the record: {redo}"))
+        ways = ", or ".join(f"`coord job resolve {job} {c}` {_ADVICE[c]}" for c in found.choices)
+        note = f"{problem}. {found.fix or 'Deploy code that fits the journal'}"
+        self.suspend_for_fix(
+            found.line,
+            f"{note}. Or use {ways}",
+            trace,
+            found.resolution,
+            found.choices,
+            _RESULT_LABEL.sub("@result", found.problem),
+        )
         raise Suspended
+
+    def is_early(self, call: Call) -> bool:
+        """Tell whether a call does its work before the end of the journal."""
+        is_lenient = self.declared.is_lenient and bool(call.following)
+        return bool(self.matcher.due) and (is_lenient or self.rule.may_run_early(call))
+
+    def guess(self, call: Call) -> None:
+        """Tell a dry run that what follows depends on a call that it cannot make."""
+        link: Any = self.link
+        link.guessed = link.guessed or f"{call.label} at {call.line}"
+
+    def skip(self, call: Call, record: Record, kind: Any = NoneType) -> Effects[Record | None]:
+        """In a dry run, return a record with None for an early call, to check what follows it."""
+        if not (self.is_dry and self.is_early(call)):
+            return None
+        yield from self.follow_journal(call)
+        if kind is not NoneType:
+            self.guess(call)
+        return self.finish(call, record, Status.DONE, types=self.values.encode_as(None, kind)[1])
+
+    def follow_journal(self, call: Call) -> Effects[None]:
+        """Return if a call may do its work; suspend the function if it has left its journal."""
+        rule = self.rule
+        if self.is_frozen and not (UNDOING in self.journal.records and self.unreached_undos()):
+            return  # nothing but undos will begin
+        if rule.has_doubts and not rule.may_run_early(call):
+            yield Settled()
+            self.check()
+            if found := rule.check(call):
+                self.diverge(found)
+        rule.settle()
 
     # --- making a call ---
 
@@ -258,10 +313,6 @@ class Run:
         records, is_counted = self.journal.records, call.kind is not Kind.TIMEOUT
         self.open_calls += is_counted
         try:
-            if call.name not in records and self.matcher.is_recorded_elsewhere(call):
-                yield BEGIN
-                if self.matcher.is_recorded_elsewhere(call) and (yield Settled()):
-                    self.matcher.match_elsewhere(call)
             self.called.add(call.name)
             record = records.get(call.name)
             if record is None or not record.is_final:
@@ -283,6 +334,16 @@ class Run:
             yield from self._await_cancellation(call, record)
         if record is None or record.status is Status.PLANNED:
             record = call.new_record(Status.WAITING, since_ms)
+        is_early = self.is_early(call)
+        self.early_calls += is_early
+        if (
+            record.order
+            and call.kind is Kind.SLEEP
+            and not is_same(record, call)
+            and not record.note
+        ):
+            record = replace(record, note="keeps its end, although the code now asks for another")
+            self.journal.amend(call.name, record)
         try:
             return (yield from work(record))
         except _MustCancel:
@@ -293,23 +354,26 @@ class Run:
                 record = self.journal.records.get(call.name, record)
                 self.finish(call, record, Status.ABANDONED, started_unix_ms=since_ms)
             raise
+        finally:
+            self.early_calls -= is_early
 
     def _await_cancellation(self, call: Call, record: Record) -> Effects[None]:
         """Let the function cancel a call again; return if it may be made after all."""
 
         def has_consequences() -> bool:
-            return any(each.order > record.order for _, each in self.matcher.unreached())
+            return any(each.record.order > record.order for each in self.matcher.due.values())
 
         yield BEGIN  # by then, recorded timers and races have cancelled it
         if has_consequences() and call.kind is not Kind.TIMEOUT:
             yield Linger(record.ended_unix_ms - record.started_unix_ms + LINGER_MS)
             if has_consequences():
-                self.resolve(call, Ambiguity.NOT_CANCELLED, call.name)
+                self.confirm(call, call.name, "is no longer cancelled", "", "new")
 
     def unreached_undos(self) -> list[str]:
         """Return the undos that earlier runs have planned, and this one has not."""
-        unreached = self.matcher.unreached()
-        return [name for name, each in unreached if each.kind is Kind.UNDO and not each.is_final]
+        records = ((name, self.journal.records.get(name)) for name in self.matcher.unreached)
+        undos = ((n, each) for n, each in records if each and each.kind is Kind.UNDO)
+        return [n for n, e in undos if not e.is_final and (e.position >= 0 or e.position == PASSED)]
 
     def _must_not_begin(self, call: Call) -> bool:
         if call.kind is Kind.UNDO or not (self.is_frozen or self.must_cancel):
@@ -319,15 +383,17 @@ class Run:
         if call.kind is Kind.ENQUEUE:
             return True  # the child would run on, while the wait for it is cancelled
         # Only a step that a release has added may stand between the function and its undos.
-        return not (call.is_inserted and self.unreached_undos())
+        return not (call.position % 1 and self.unreached_undos())
 
     def begin(self, call: Call, *, is_lazy: bool = False) -> Effects[None]:
         """Wait until new work may be done."""
         yield BEGIN
-        if self.matcher.early_draws:
-            if (yield Settled()):
-                self.matcher.check_early_draws()
-            self.matcher.early_draws.clear()
+        yield from self.follow_journal(call)
+        if self.is_dry and not self.is_frozen:
+            if self.is_early(call):
+                self.guess(call)
+            self.stop(Checked())
+        self.journal.is_held = False
         if not is_lazy:
             yield FLUSH
         self.check()
@@ -389,22 +455,24 @@ class Run:
         """Return a recorded value; if this release cannot read it, leave the job to another."""
         if not (record.occurrence or record.by or record.types):
             kind = checkable(kind)  # as version 0.3.0 did, so that the function goes the same way
-        shape = b"" if record.by else record.types  # an answer replaces only the value
-        return self.read(call, record, lambda: self.values.decode(record.value, kind, shape))
+        return self.read(call, record, lambda: self.values.decode(record.value, kind, record.shape))
 
     def read(self, call: Call, record: Record, decode: Callable[[], T]) -> T:
         """Return what `decode` makes of a record; see `value`."""
         try:
             value = decode()
         except UNREADABLE_VALUE as error:
+            problem = f"{UNREADABLE_NOTE} at {call.line}"
             note = (
-                f"{UNREADABLE_NOTE} at {call.line}: {self.values.reason(error)}. Start a worker of "
-                "the earlier release, or use `coord job answer` or `coord job redo`"
+                f"{problem}: {self.values.reason(error)}. Start a worker of the earlier release, "
+                "or use `coord job answer` or `coord job redo`"
             )
+            if isinstance(error, StorageUnavailable):
+                self.fault = self.fault or note
+                self.suspend([Wait(self.now_unix_ms() + STORAGE_AGAIN_MS)])
+            self.suspend_for_fix(call.line, note, cause=problem)
             if record.note != note:
                 self.journal.amend(call.name, replace(record, note=note))
-            self.fault = self.fault or note
-            self.suspend([Wait(self.now_unix_ms() + MISFIT_MS)])
             raise Suspended from None
         if record.is_unreadable:
             self.journal.amend(call.name, replace(record, note=""))
@@ -434,8 +502,9 @@ class Run:
         message = (
             "" if self.values.hides_errors else ": " + " ".join(message_of(error).split())[:300]
         )
-        advice = f"Deploy a fix; `coord job wake {self.link.id}` then continues it at once"
-        self.suspend_for_fix(line, f"{type(error).__name__} at {line}{message}. {advice}", trace)
+        advice = "Deploy a fix, and it continues"
+        cause = f"{type(error).__name__} at {line}"
+        self.suspend_for_fix(line, f"{cause}{message}. {advice}", trace, cause=cause)
 
     def suspend_for_fix(
         self,
@@ -444,6 +513,7 @@ class Run:
         trace: str = "",
         resolution: str | None = None,
         choices: tuple[str, ...] = (),
+        cause: str = "",
     ) -> None:
         """Decide that the run ends, and that the job keeps its work until it can continue.
 
@@ -453,20 +523,22 @@ class Run:
             trace: the traceback of the cause.
             resolution: the name of the record with which a person can decide.
             choices: the possible decisions.
+            cause: the part of the note that other jobs share; by default, its first sentence.
         """
         if self.halt is not None:
             return
-        for draw in self.matcher.early_draws:  # so that the next run checks them too
-            self.journal.forget(draw.name)
+        if self.journal.is_held:  # such as the undos and the state of a path that it will not take
+            self.journal.discard()
         self.clear_suspension()
         now_unix_ms = self.now_unix_ms()
         is_same = self._suspended_unix_ms and not self.journal.has_progressed
         since_unix_ms = self._suspended_unix_ms if is_same else now_unix_ms
-        after_ms = min(max((now_unix_ms - since_unix_ms) // 4, MISFIT_MS), RECHECK_MS_MAX)
+        after_ms = min(max((now_unix_ms - since_unix_ms) * 4, RECHECK_MS_MIN), RECHECK_MS_MAX)
         record = Record(
             Kind.SUSPENSION, Status.WAITING, 0, since_unix_ms, 0, line,
             value=encode_value(resolution), due_unix_ms=now_unix_ms + after_ms,
             error=self.values.seal_text(trace), note=note, hint=" ".join(choices).encode(),
+            function=self.link.job.name, cause=cause or note.partition(". ")[0],
         )  # fmt: skip
         self.journal.keep(SUSPENDED, record)
         self.log.error("suspended: %s", f"{note}\n{trace}".strip())

@@ -1,11 +1,13 @@
 """Waits for signals. The time at which a signal was sent decides, not when a worker sees it."""
 
+from contextlib import suppress
 from typing import Any
 
 from attrs import frozen
 from msgspec.structs import replace
 
 from coord.errors import CoordError
+from coord.workers.app.arguments import runs_code
 from coord.workers.codecs.sealing import lacks_seal
 from coord.workers.flows.messages import Change, Edit, Peek
 from coord.workers.flows.records import Record, Status
@@ -13,6 +15,7 @@ from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.effects import Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import BadValue
+from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.jobs.durable import SentSignal, decode_signal
 
 NO_DEFAULT: Any = object()
@@ -91,6 +94,12 @@ class Signals:
             run.log.warning("%s %s", call, note)
             return run.journal.keep(call.name, replace(record, note=note), taking)
         fields.update(value=signal.value, by=signal.by)
+        if (
+            runs_code(kind) and not record.is_legacy
+        ):  # what is valid now need not be at a later replay
+            with suppress(*UNREADABLE_VALUE):
+                value, shape = run.values.encode_as(run.values.decode(signal.value, kind), kind)
+                fields.update(value=value, types=shape)
         return run.finish(call, record, Status.DONE, taking, **fields)
 
     def _fault(self, signal: SentSignal, kind: Any) -> str:

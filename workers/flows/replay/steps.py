@@ -1,6 +1,7 @@
 """Steps: their attempts, results and failures."""
 
 import random
+from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
@@ -11,7 +12,8 @@ from coord.workers.child_protocol import Tail
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import state_of
-from coord.workers.flows.errors import StepFailed, Suspended, misuse
+from coord.workers.flows.errors import StepFailed, misuse
+from coord.workers.flows.identity import READ
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import (
     Limit,
@@ -20,13 +22,16 @@ from coord.workers.flows.messages import (
 )
 from coord.workers.flows.records import (
     LOGS_BYTES_MAX,
+    NOTHING,
     SHARED_CRASH_NOTE,
     STEP_LOG_BYTES_MAX,
+    UNKEPT_NOTE,
     Kind,
     Record,
     Status,
     short_name,
 )
+from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.effects import (
     BEGIN,
@@ -36,7 +41,6 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.failures import has_any
-from coord.workers.flows.replay.matching import Ambiguity
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import short_hash
 from coord.workers.flows.steps import (
@@ -66,24 +70,34 @@ class StepCalls:
         """Name a step or an undo."""
         label = step.label if kind is Kind.STEP else f"@undo.{step.label}"
         run = self._run
-        call = run.identify(kind, label, (step.args, step.kwargs))
-        if step.options.strict and not call.digest:
-            raise misuse(f"{call} is strict, but its arguments cannot be encoded to compare them")
-        values, objects = step.bound()
-        objects += run.digester.opaque
-        if values:
-            call.former_digests = (call.digest,)
-            call.digest = run.digester.digest((call.digest, values))
-            objects += run.digester.opaque
-        if objects:
-            call.hint = short_hash(b"".join(map(self._state, objects)))
+        call = run.identify(kind, label, None)
         if step.options.key:
             call.keyed_function = step.distinct_name
         else:
             call.function = step.qualified_name
-        call.may_read_key = step.may_read_key(objects)
         call.strict = step.options.strict
+        call.defaults = partial(self._defaults, step)
+        call.former_digests = partial(legacy.step_digests, step, run.keyed)
+        values, objects = step.held(run.body)
+        run.give(call, step.arguments | values, is_exact=kind is Kind.UNDO)
+        if run.hasher.took_shortcut:
+            found = run.matcher.find(strand, call)
+            if found is None or not found.record.is_final:
+                run.give(call, call.arguments)
+        if step.options.strict and not call.digest:
+            raise misuse(f"{call} is strict, but its arguments cannot be encoded to compare them")
+        if objects := objects + run.hasher.loose:
+            call.hint = run.keyed(short_hash(b"".join(map(self._state, objects))))
+        call.may_read_key = step.may_read_key(objects)
         return run.match(strand, call)
+
+    def _defaults(self, step: Step, names: Iterable[str]) -> dict[str, bytes | None]:
+        defaults = step.defaults(names)
+        given = {name: each for name, each in defaults.items() if each is not ...}
+        loose = self._run.hasher.loose
+        hashes = self._run.hashed(given) or {}
+        self._run.hasher.loose = loose
+        return {name: hashes.get(name) for name in defaults}
 
     def _state(self, found: object) -> bytes:
         if isinstance(found, Context):
@@ -99,7 +113,18 @@ class StepCalls:
         run, kind = self._run, step.returns
         record = yield from run.perform(call, partial(self._attempts, call, step, kind))
         if record.has_mutated and call.strict is not False and call.name not in self._mutating:
-            run.resolve(call, Ambiguity.MUTATED, call.name)
+            fix = "If the function does not need the change, give the step `strict=False`"
+            run.confirm(call, call.name, "would not change its arguments again", fix, "same")
+            run.journal.amend(call.name, record := replace(record, has_mutated=False))
+        if record.note.startswith(UNKEPT_NOTE):
+            fix = (
+                f"The step has run, but {record.note}. The record has None. Give the result with "
+                f"`coord job answer {run.link.id} '{short_name(call.name)}' VALUE`, or fix the "
+                "step and run it again with `coord job redo`"
+            )
+            run.confirm(call, call.name, "has returned what cannot be kept", fix, "same")
+            record = replace(record, note="", types=run.values.encode_as(None, kind)[1])
+            run.journal.amend(call.name, record)
         if record.status is Status.DONE:
             return None if call.kind is Kind.UNDO else run.value(call, record, kind)
         trace = run.values.unseal_text(record.error)
@@ -117,7 +142,9 @@ class StepCalls:
         run = self._run
         if call.kind is Kind.STEP and not can_be_kept(kind):
             raise misuse(f"{call}: a {kind.__name__} cannot be kept; return a data class or an id")
-        record = replace(record, arguments=run.values.summarize(step.named_arguments))
+        if run.is_dry and (skipped := (yield from run.skip(call, record, kind))):
+            return skipped
+        record = replace(record, arguments=run.values.summarize(step.arguments))
         if record.status is Status.CRASHED:
             yield BEGIN
             crash = ChildProcessError(record.error)
@@ -161,21 +188,19 @@ class StepCalls:
 
     def _with_mutation(self, call: Call, step: Step, record: Record) -> Record:
         """Return a record that tells whether its step has changed its arguments."""
-        are_scalars = SCALARS.issuperset(map(type, (*step.args, *step.kwargs.values())))
-        is_immutable = are_scalars and not isinstance(step.function, partial)
-        if is_immutable or call.kind is Kind.UNDO or call.strict is False:
+        run, arguments = self._run, call.arguments
+        if call.kind is Kind.UNDO or call.strict is False:
             return record
-        digester, (values, _) = self._run.digester, step.bound()
-        digest = digester.digest((step.args, step.kwargs))
-        if isinstance(step.function, partial):
-            digest = digester.digest((digest, values))
-        has_mutated = digest not in (call.digest, *call.former_digests)
-        if has_mutated:
+        mutable = {name: each for name, each in arguments.items() if type(each) not in SCALARS}
+        after = (mutable and run.hashed(mutable)) or {}
+        changed = [name for name, each in after.items() if each != call.parts.get(name, each)]
+        if run.open_calls > 1:  # other tasks may have changed the variables that it reads
+            changed = [name for name in changed if not name.startswith(READ)]
+        if changed:
             self._mutating.add(call.name)
-            self._run.warn(
-                f"{call} changes its arguments, which suspends a replay; return the change"
-            )
-        return replace(record, has_mutated=has_mutated)
+            what = f"its arguments (`{changed[0].removeprefix(READ)}`)"
+            run.warn(f"{call} changes {what}, which suspends a replay; return the change")
+        return replace(record, has_mutated=bool(changed))
 
     def _invoke(self, call: Call, step: Step, record: Record) -> Invoke:
         run, started = self._run, None
@@ -194,15 +219,10 @@ class StepCalls:
         run = self._run
         try:
             value, shape = run.values.encode_as(result, kind)
-        except StorageUnavailable as error:
-            run.suspend_for_fix(
-                call.line, f"{call} runs again when its result can be kept: {error}"
-            )
-            raise Suspended from None
-        except BadValue as error:
-            cause = run.values.seal_text(f"its result cannot be kept: {error}")
-            record = replace(record, attempts=record.attempts + 1, due_unix_ms=0, error_kind="")
-            return run.finish(call, record, Status.FAILED, error=cause)
+        except (BadValue, StorageUnavailable) as error:
+            value, shape = NOTHING, b""
+            if call.kind is Kind.STEP:  # nothing reads the result of an undo
+                record = replace(record, note=f"{UNKEPT_NOTE}: {run.values.reason(error)}")
         if len(value) + len(shape) > LARGE_VALUE_BYTES:
             record = replace(record, arguments=b"", error="", log="")
         return run.finish(

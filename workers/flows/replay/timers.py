@@ -26,7 +26,10 @@ class Timers:
         self._run.called.add(call.name)
         record = self._run.journal.records.get(call.name)
         if record is None:
-            record = call.new_record(Status.DONE, self._run.now_unix_ms())
+            # If a release has added it, the function came here before it made the next call.
+            following = self._run.journal.records.get(call.following)
+            unix_ms = following.started_unix_ms if following else self._run.now_unix_ms()
+            record = call.new_record(Status.DONE, unix_ms)
             self._run.journal.keep(call.name, record, is_lazy=True)
         return record.started_unix_ms
 
@@ -34,6 +37,8 @@ class Timers:
         """Return when the time has come that the first execution of the call has asked for."""
 
         def work(record: Record) -> Effects[Record]:
+            if call.kind is Kind.SLEEP and (skipped := (yield from self._run.skip(call, record))):
+                return skipped
             while True:
                 yield from self._run.begin(call, is_lazy=True)
                 record = self._run.pending(call, record, max(due_unix_ms, 1))

@@ -177,6 +177,14 @@ groups:
           summary: "{{ $value }} jobs of {{ $labels.queue }} were given up in 15 minutes"
           console: "/errors?queue={{ $labels.queue }}"
 
+      - alert: CoordJobsSuspended
+        expr: max by (cluster, queue) (coord_jobs_suspended) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} durable jobs of {{ $labels.queue }} wait for a fix or a decision"
+          console: "/errors?queue={{ $labels.queue }}"
+
       - alert: CoordSchedulesLate
         expr: max by (cluster) (coord_schedules_late) > 0
         for: 2m

@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 
 from coord.cli.jobs.apply import apply, export
 from coord.cli.jobs.doctor import doctor
+from coord.cli.jobs.errors import errors
 from coord.cli.jobs.gate import gate
 from coord.cli.jobs.job import job
 from coord.cli.jobs.limit import limit
@@ -31,6 +32,7 @@ from coord.workers.testing.hand_timer import HandTimer
 COMMANDS = {
     "apply": apply,
     "doctor": doctor,
+    "errors": errors,
     "export": export,
     "gate": gate,
     "job": job,

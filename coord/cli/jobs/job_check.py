@@ -1,0 +1,141 @@
+"""`coord job check`: what a release would do with the durable jobs that have started."""
+
+import logging
+import os
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout
+
+import click
+import msgspec
+
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.application import named_app
+from coord.cli.jobs.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.store import JobStore
+
+LINES_APART_S = 5.0
+SAMPLES = 3
+
+
+class Group(msgspec.Struct):
+    """The jobs of one function with the same forecast; `note` is that of the first sample."""
+
+    outcome: str
+    function: str
+    cause: str
+    note: str
+    count: int = 0
+    samples: list[str] = []
+
+
+@click.command(name="check")
+@click.argument("queue", required=False)
+@click.option("--name", help="Only jobs of this function.")
+@click.option("--ids", is_flag=True, help="Print only the ids of the jobs that would not continue.")
+@write_out()
+@with_job_store
+async def check(
+    store: JobStore, form: Format, queue: str | None, name: str | None, ids: bool
+) -> None:
+    """Replay the waiting durable jobs against the code in -A, before you deploy it.
+
+    It checks QUEUE or all queues. No step runs, and nothing is written. The bodies do run, so give
+    the command the settings of the new workers.
+
+    A job continues, is suspended, fails with an exception, or is stranded because the code has no
+    function that would take it. If it depends on the result of an added call, the check goes on
+    with None for that. The exit code is 0 if all jobs continue, else 1.
+
+    \b
+    Example:
+        coord job check -A shop.jobs
+        coord job check orders -A shop.jobs -w json
+    """
+    from coord.workers.flows.check import check_jobs  # only here, as it imports the whole replay
+
+    if (loaded := named_app()) is None:
+        raise click.UsageError("name the code to check with -A MODULE, or in COORD_APP")
+
+    def is_wanted(found: JobStatus) -> bool:
+        return queue in (None, found.id.queue) and name in (None, found.name)
+
+    groups: dict[tuple[str, str, str], Group] = {}
+    counts, out = Counter(continues=0), sys.stdout
+    with _progress() as show, _silenced():
+        async for found, forecast in check_jobs(store.site, loaded.app.find, is_wanted):
+            counts[forecast.outcome] += 1
+            show(_summary(counts))
+            if forecast.outcome != "continues":
+                key = forecast.outcome, found.name, forecast.cause
+                group = groups.setdefault(key, Group(*key, forecast.note))
+                group.count += 1
+                group.samples += [str(found.id)] if group.count <= SAMPLES else []
+                if ids:
+                    click.echo(str(found.id), out)
+    if not ids:
+        _print(sorted(groups.values(), key=lambda each: -each.count), counts, form)
+    if groups:
+        raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+def _summary(counts: Counter[str]) -> str:
+    return f"{counts.total()} checked: " + ", ".join(f"{n} {each}" for each, n in counts.items())
+
+
+def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
+    if form is Format.JSON:
+        print_json(
+            {"checked": counts.total(), "outcomes": counts, "groups": msgspec.to_builtins(groups)}
+        )
+        return
+    if form is Format.TABLE:
+        rows = ((e.outcome, e.count, e.function, e.cause, e.samples[0]) for e in groups)
+        print_table(("outcome", "jobs", "function", "cause", "sample"), rows)
+    else:
+        for each in groups:
+            click.echo(f"{each.count} {each.outcome}, of {each.function}: {each.cause}")
+            click.echo(f"  such as {', '.join(each.samples)}")
+            if advice := each.note.removeprefix(each.cause).lstrip(":. "):
+                click.echo(f"  {advice}")
+    click.echo(_summary(counts))
+
+
+@contextmanager
+def _silenced() -> Iterator[None]:
+    """Drop what bodies print and log, which they have said before."""
+    before = logging.root.manager.disable
+    logging.disable()
+    try:
+        with open(os.devnull, "w", encoding="utf-8") as nowhere, redirect_stdout(nowhere):
+            yield
+    finally:
+        logging.disable(before)
+
+
+@contextmanager
+def _progress() -> Iterator[Callable[[str], None]]:
+    """Yield a function that shows how far the check is: as a bar, or in a line now and then."""
+    if sys.stderr.isatty():
+        from rich.progress import BarColumn, Progress, TimeElapsedColumn
+
+        from coord.cli.rich_console import EscapingConsole
+
+        columns = BarColumn(), TimeElapsedColumn(), "{task.description}"
+        with Progress(*columns, console=EscapingConsole(stderr=True), transient=True) as bars:
+            task = bars.add_task("", total=None)
+            yield lambda text: bars.update(task, description=text)
+        return
+    last_s = time.monotonic()
+
+    def show(text: str) -> None:
+        nonlocal last_s
+        if time.monotonic() - last_s >= LINES_APART_S:
+            last_s = time.monotonic()
+            click.echo(text, err=True)
+
+    yield show

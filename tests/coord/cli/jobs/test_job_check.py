@@ -1,0 +1,126 @@
+"""A release is checked before it is deployed, and suspended jobs are counted and decided."""
+
+import json
+import sys
+from collections.abc import Iterator
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+from coord.workers import App, Flow, Kit, State
+
+JOBS = 3
+
+
+class Shop:
+    """Orders that wait, and the settings which their function reads."""
+
+    def __init__(self) -> None:
+        self.app, self.effects = App(), list[int]()
+        self.cents, self.sends_mail = 5, False
+
+        def charge(order: int, cents: int) -> None:
+            self.effects.append(cents)
+
+        @self.app.job(name="order")
+        def order(flow: Flow, number: int) -> None:
+            flow.step(charge, number, self.cents if number else 5)
+            if self.sends_mail:
+                with flow.added():
+                    flow.options(key="mail").step(charge, number, 0)
+            flow.wait("packed")
+
+        self.order = order
+
+
+@pytest.fixture
+def shop(monkeypatch: pytest.MonkeyPatch) -> Shop:
+    made, module = Shop(), ModuleType("checked_shop")
+    vars(module)["app"] = made.app
+    monkeypatch.setitem(sys.modules, "checked_shop", module)
+    return made
+
+
+@pytest.fixture
+def kit(shop: Shop, coord_command: Any) -> Iterator[Kit]:
+    with Kit(shop.app, check_flows=False) as entered:
+        coord_command.cluster = entered._world.cluster
+        yield entered
+
+
+@pytest.fixture
+def waiting(shop: Shop, kit: Kit) -> list[Any]:
+    """The first of these jobs does not depend on the setting."""
+    handles = [shop.order.enqueue(number) for number in range(JOBS + 1)]
+    kit.advance(minutes=1)
+    shop.effects.clear()
+    return handles
+
+
+def suspend(shop: Shop, kit: Kit, handles: list[Any]) -> None:
+    shop.cents = 7
+    for each in handles:
+        shop.app.jobs.wake(each.id)
+    kit.run()
+
+
+def test_the_check_groups_what_would_be_suspended_and_changes_nothing(
+    shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any
+) -> None:
+    command, revision = ("job", "check", "-A", "checked_shop:app"), kit.client.get("x").revision
+    shop.sends_mail = True
+    told = coord_command(*command)
+    assert (told.exit_code, told.stdout) == (0, "4 checked: 4 continues\n")
+    shop.cents = 7
+    told = coord_command(*command, "-w", "json")
+    (group,) = json.loads(told.stdout)["groups"]
+    assert (told.exit_code, group["outcome"], group["count"]) == (1, "suspended", JOBS)
+    assert "test_job_check.py:" in group["cause"]
+    assert group["cause"].endswith("in `cents`")
+    assert coord_command(*command, "--ids").stdout.split() == [each.id for each in waiting[1:]]
+    assert (shop.effects, kit.client.get("x").revision) == ([], revision)
+
+
+def test_the_check_names_jobs_that_no_function_would_take(
+    waiting: list[Any], coord_command: Any
+) -> None:
+    vars(sys.modules["checked_shop"])["other"] = App()
+    told = coord_command("job", "check", "-A", "checked_shop:other")
+    assert (told.exit_code, told.stdout.partition(":")[0]) == (1, "4 stranded, of order")
+
+
+def test_suspended_jobs_are_counted_and_decided_at_once(
+    shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any
+) -> None:
+    def read(*command: str) -> Any:
+        return json.loads(coord_command(*command, "-w", "json").stdout)
+
+    suspend(shop, kit, waiting)
+    assert read("queue", "list")[0]["suspended"] == len(read("job", "list", "--suspended")) == JOBS
+    (group,) = read("errors")
+    assert (group["suspended"], group["name"]) == (JOBS, "order")
+    assert "3 jobs are suspended" in coord_command("doctor").stdout
+    assert read("job", "resolve", group["sample"], "same", "--all")["count"] == JOBS
+    kit.run()
+    assert (read("errors"), read("queue", "list")[0]["suspended"], shop.effects) == ([], 0, [])
+
+
+def test_a_suspended_job_that_ends_is_no_longer_counted(
+    shop: Shop, kit: Kit, waiting: list[Any]
+) -> None:
+    suspend(shop, kit, waiting)
+    shop.app.jobs.cancel(waiting[1].id, now=True)
+    assert [each.count for each in shop.app.flows.suspended()] == [JOBS - 1]
+
+
+def test_suspended_jobs_rest_until_the_workers_change(
+    shop: Shop, kit: Kit, waiting: list[Any]
+) -> None:
+    suspend(shop, kit, waiting)
+    before = waiting[1].status().job.snoozes
+    kit.advance(days=1)
+    assert waiting[1].status().job.snoozes - before <= 7
+    shop.cents = 5
+    kit.advance(seconds=5)  # which starts another worker
+    assert (shop.app.flows.suspended(), waiting[1].status().state) == ([], State.LATER)

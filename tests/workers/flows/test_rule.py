@@ -1,0 +1,93 @@
+"""Until a replay has reached the end of its journal, it neither starts work nor returns."""
+
+import pytest
+
+from coord.workers import State
+from tests.workers.flows.releases import Releases
+
+WAIT = "\nflow.wait('go')"
+STEPS = """
+def charge(cents, currency='EUR'): return did(f'charge {cents}')
+def other(cents): return did(f'other {cents}')
+@app.job
+def invoice(cents): return did(f'invoice {cents}')
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("flow.step(charge, 5)", "flow.step(other, 5)"),
+        ("flow.step(charge, 5)", "flow.step(charge, 5); flow.step(other, 1)"),
+        ("flow.step(charge, 5)", "pass"),
+        ("flow.step(charge, 5)", "return"),
+        ("flow.step(charge, 5)", "flow.step(charge, 5); return"),
+        ("flow.undo(other, 5); flow.step(charge, 5)", "flow.undo(other, 5); raise NoRetry"),
+        ("flow.step(invoice, 5)", "invoice.enqueue(5)"),
+        ("invoice.enqueue(5)", "flow.step(invoice, 5)"),
+        (
+            "x = 1\ndef pay(): return did(x)\nflow.step(pay)",
+            "x = 2\ndef pay(): return did(x)\nflow.step(pay)",
+        ),
+    ],
+    ids=[
+        "replaced", "added", "removed", "returns first", "skips the wait", "fails first",
+        "to a child", "to a step", "reads another value",
+    ],
+)  # fmt: skip
+def test_leaving_the_journal_does_nothing_and_undoes_nothing(
+    releases: Releases, old: str, new: str
+) -> None:
+    releases.deploy(old + WAIT, STEPS)
+    before = list(releases.effects)
+    releases.deploy(new + WAIT, STEPS)
+    assert releases.suspension
+    releases.deploy(old + WAIT, STEPS)
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, before)
+
+
+@pytest.mark.parametrize(
+    ("new", "effects"),
+    [
+        ("flow.step(charge, cents=5)", []),
+        ("flow.step(charge, 5, 'EUR')", []),
+        ("price = 5\nflow.step(\n    charge,\n    price,\n)", []),
+        ("with flow.added(): flow.step(other, 1)\nflow.step(charge, 5)", ["other 1"]),
+        ("flow.removed('charge')", []),
+    ],
+)
+def test_harmless_and_marked_edits_continue(
+    releases: Releases, new: str, effects: list[str]
+) -> None:
+    releases.deploy(f"flow.step(charge, 5){WAIT}", STEPS)
+    releases.deploy(new + WAIT, STEPS)
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, ["charge 5", *effects])
+
+
+def test_a_denied_refund_is_not_paid_when_the_limit_for_approvals_rises(releases: Releases) -> None:
+    body = "if 500 > LIMIT and not flow.wait('go', bool): return\nflow.step(did, 'paid')"
+    releases.deploy(body, "LIMIT = 100")
+    releases.deploy(body, "LIMIT = 1000")
+    releases.handle.signal("go", False)
+    releases.kit.run()
+    assert "@wait.go" in releases.suspension
+    releases.deploy(body, "LIMIT = 100")
+    assert (releases.state, releases.effects) == (State.DONE, [])
+
+
+def test_the_lenient_option_needs_no_marks(releases: Releases) -> None:
+    releases.deploy(f"flow.step(charge, 5){WAIT}", STEPS, lenient=True)
+    releases.deploy(f"flow.step(other, 1){WAIT}", STEPS, lenient=True)
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, ["charge 5", "other 1"])
+
+
+def test_a_result_that_cannot_be_kept_neither_undoes_nor_repeats(releases: Releases) -> None:
+    step = "def book(): did('book'); return object()"
+    releases.deploy("flow.undo(did, 'undo'); return flow.step(book)", step)
+    assert "cannot be kept" in releases.suspension
+    releases.kit.advance(days=2)
+    releases.app.flows.answer(releases.handle.id, "book", "seat 4")
+    assert (releases.handle.result(), releases.effects) == ("seat 4", ["book"])

@@ -1,0 +1,140 @@
+"""All that only the records of versions 0.3.0 and 0.4.0 need.
+
+Those versions told calls apart by their spelling and by bytecode. They also let a replay leave its
+journal, so theirs can hold records that no code comes to any more. Nothing here is ever stored.
+"""
+
+import dis
+import functools
+import inspect
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from random import Random
+from types import CodeType
+from typing import TYPE_CHECKING, TypeVar, cast
+
+from coord.workers.flows.digests import digest_of
+from coord.workers.flows.records import RESOLUTIONS, Kind, Record, Status
+from coord.workers.flows.replay.calls import Call
+from coord.workers.flows.source import callers, calling_frame, is_library, short_hash
+from coord.workers.flows.steps import Step, closure_of, decode_value, is_immutable
+
+if TYPE_CHECKING:
+    from coord.workers.flows.replay.run import Run
+
+T = TypeVar("T")
+_QUESTIONS = (
+    "ARGUMENTS", "RENAMED", "MOVED", "OTHER_KEY", "ONE_FEWER", "MUTATED", "OTHER_ITEMS",
+)  # fmt: skip
+_RECORDED_DRAWS = 16  # per line; after these, the 32nd, the 64th and so on
+
+
+def step_digests(step: Step, keyed: Callable[[bytes], bytes]) -> Iterable[bytes]:
+    """Yield the digests that a step may have had: as it is spelt now, then with other keywords."""
+    function, bound = step.function, list[object]()
+    while isinstance(function, functools.partial):
+        bound += (function.args, function.keywords)
+        function = function.func
+    if inspect.ismethod(function) and not isinstance(function.__self__, type):
+        bound += filter(is_immutable, [function.__self__])
+    elif inspect.isfunction(function) and function.__name__ == "<lambda>":
+        held = (*(function.__defaults__ or ()), *closure_of(function).values())
+        bound += filter(is_immutable, held)
+    named = list(step.arguments.items()) if function is step.function else []
+    others = ((tuple(v for _, v in named[:n]), dict(named[n:])) for n in range(len(named) + 1))
+    for spelling in ((step.args, step.kwargs), *others):
+        digest = digest_of(spelling)
+        for each in (digest_of((digest, bound)), digest) if bound else (digest,):
+            yield from (each, keyed(each))
+
+
+def has_arguments(record: Record, call: Call) -> bool:
+    """Tell whether an old record has the arguments of a call."""
+    if not (record.digest or record.occurrence):  # version 0.3.0 kept none for waits and undos
+        return True
+    if not record.occurrence and record.note.startswith("called with other arguments"):
+        return True  # version 0.3.0 has let it stand
+    return (
+        record.digest in (call.digest, call.unkeyed_digest)
+        or record.digest in call.former_digests()
+    )
+
+
+def last_call(records: Mapping[str, Record]) -> str:
+    """Return the record at which an old journal ends: where the job waits, or else its latest.
+
+    Once a replay has come to it, the other old records that it has not reached are taken for those
+    of calls that an earlier release has removed.
+    """
+    waiting = (Status.WAITING, Status.RUNNING, Status.CRASHED)
+    return max(records, key=lambda n: (records[n].status in waiting, records[n].order), default="")
+
+
+def was_declared_same(decisions: Mapping[str, Record], call: Call) -> bool:
+    """Tell whether somebody has resolved a call with "same" under version 0.4.0."""
+    old = {n: each for n, each in decisions.items() if each.is_legacy and each.note == "same"}
+    if not old:
+        return False
+    code = call.code
+    constants = [each for each in code.co_consts if not isinstance(each, CodeType | frozenset)]
+    version = short_hash(code.co_code + ascii((code.co_names, constants)).encode())
+    places = (f"{call.label} {call.offset} {each}".encode() + version for each in _QUESTIONS)
+    names = {RESOLUTIONS + short_hash(each).hex() for each in places}
+    return any(name in names or each.line == call.line for name, each in old.items())
+
+
+class Draws:
+    """The random values that version 0.4.0 has recorded, under the names in their lines of code.
+
+    They differ from the job's own sequence only if a release has added or removed draws. Without
+    that, it does no harm that another interpreter finds other names, and so no record.
+    """
+
+    def __init__(self, run: "Run") -> None:
+        self._run = run
+        self._records = {
+            (name.rpartition("#")[0], each.digest, each.occurrence): name
+            for name, each in run.journal.records.items()
+            if each.kind is Kind.RANDOM
+        }
+        self.sequences = {sequence for sequence, _, _ in self._records}
+        self._shifted: dict[str, Random] = {}
+        self._own_seeds: dict[object, Random | None] = {}
+        self._counts: Counter[object] = Counter()
+
+    def value(self, sequence: str, bits: int | None, value: T, make: Callable[[Random], T]) -> T:
+        """Return the value of a draw: `value` is next in its sequence, and `make` draws another."""
+        run, frames = self._run, list(callers(calling_frame()))
+        frames = [each for each in frames if not is_library(each, run.declared.module)] or frames[
+            :1
+        ]
+        names = frozenset[str]().union(*(_names(f.f_code).get(f.f_lineno, ()) for f in frames))
+        line, name = (sequence, names), ""
+        self._counts[line] += 1
+        if self._counts[line] <= _RECORDED_DRAWS or self._counts[line].bit_count() == 1:
+            self._counts[line, bits] += 1
+            digest, count = digest_of((names, bits)), self._counts[line, bits]
+            keys = ((sequence, each, count) for each in (digest, run.keyed(digest)))
+            name = next((self._records[key] for key in keys if key in self._records), "")
+        if (record := run.journal.records.get(name)) is None:
+            # After a shift, the sequence would repeat values that other draws have kept.
+            source = self._own_seeds.get(line) or self._shifted.get(sequence)
+            return make(source) if source else value
+        source = self._own_seeds[line] = Random(run.key(f"{name}/seed")) if record.hint else None
+        if source:
+            make(source)
+        if (kept := decode_value(record.value)) != value:
+            self._shifted.setdefault(sequence, Random(run.key(f"{sequence}/shifted")))
+        return cast("T", kept)
+
+
+@functools.lru_cache(maxsize=1024)
+def _names(code: CodeType) -> dict[int | None, frozenset[str]]:
+    found: dict[int | None, frozenset[str]] = {}
+    for each in dis.get_instructions(code):
+        is_pair = isinstance(each.argval, tuple) and each.opcode in dis.haslocal
+        for name in each.argval if is_pair else (each.argval,):
+            if each.positions and isinstance(name, str) and name.isidentifier():
+                line = each.positions.lineno
+                found[line] = found.get(line, frozenset()) | {name}
+    return found

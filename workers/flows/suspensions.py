@@ -1,0 +1,93 @@
+"""The index of suspended jobs, by which they are counted, grouped by cause and woken.
+
+The write that stores or deletes the record of a suspension does the same to the entry of the job,
+and so does the end of the job.
+"""
+
+from collections.abc import AsyncIterator, Iterable
+
+import msgspec
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.paging import ask
+from coord.workers.flows.records import Record, decode_record, encode_record
+from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.error_groups import ErrorGroup
+from coord.workers.jobs.error_kinds import ErrorKind
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import Site
+
+PAGE_JOBS = 500
+
+
+class SuspendedGroup(msgspec.Struct, frozen=True):
+    """The jobs of one queue and function that are suspended for the same cause.
+
+    Attributes:
+        queue, name: the queue and the job function.
+        cause: what keeps them from continuing, with its line.
+        count: their number.
+        first_unix_ms, last_unix_ms: when the first and the last of them were suspended.
+        sample: the id of one; `coord job show` tells what helps.
+        choices: what `FlowStore.resolve_all` accepts for them.
+    """
+
+    queue: str
+    name: str
+    cause: str
+    count: int
+    first_unix_ms: int
+    last_unix_ms: int
+    sample: str
+    choices: tuple[str, ...]
+
+
+def indexing(keys: FlowKeys, stored: bytes) -> TxnOp:
+    """Return the change of the index for a stored suspension, or for b"" if it is deleted."""
+    if not stored or (record := decode_record(stored)) is None:
+        return ops.delete(keys.suspended)
+    return ops.put(keys.suspended, encode_record(replace(record, error="", note="")))
+
+
+async def suspended_jobs(site: Site, queue: str) -> AsyncIterator[dict[JobId, Record]]:
+    """Yield the suspended jobs of a queue in pages, each with its suspension in short."""
+    start = prefix = site.places.queue(check_name("queue", queue)).suspended
+    while start:
+        read = ops.get(start, range_end=ops.prefix_end(prefix), limit=PAGE_JOBS)
+        page = await ask(site.client, read)
+        yield {
+            JobId(queue, kv.key.removeprefix(prefix).decode()): record
+            for kv in page.kvs
+            if (record := decode_record(kv.value))
+        }
+        start = ops.key_after(page.kvs[-1].key) if page.more else b""
+
+
+async def suspended_groups(site: Site, queues: Iterable[str]) -> list[SuspendedGroup]:
+    """Return the suspended jobs of some queues by cause, the largest group first."""
+    groups: dict[tuple[str, str, str], SuspendedGroup] = {}
+    for queue in queues:
+        async for page in suspended_jobs(site, queue):
+            for job, record in page.items():
+                key, since = (queue, record.function, record.cause), record.started_unix_ms
+                choices = tuple(record.hint.decode().split())
+                old = groups.get(key) or SuspendedGroup(*key, 0, since, since, str(job), choices)
+                groups[key] = replace(
+                    old,
+                    count=old.count + 1,
+                    first_unix_ms=min(old.first_unix_ms, since),
+                    last_unix_ms=max(old.last_unix_ms, since),
+                )
+    return sorted(groups.values(), key=lambda each: -each.count)
+
+
+def as_error_group(group: SuspendedGroup) -> ErrorGroup:
+    """Return a group as it is listed among the kinds of errors."""
+    return ErrorGroup(
+        f"{group.queue}:{ErrorKind(group.name, group.cause).hash}", group.queue, group.name,
+        group.cause, 0, 0, group.first_unix_ms, group.last_unix_ms, group.sample,
+        suspended=group.count,
+    )  # fmt: skip
