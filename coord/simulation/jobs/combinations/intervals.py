@@ -43,7 +43,6 @@ class Intervals:
         self._is_broken = True
         self._started: dict[int, RunInfo] = {}
         self._loaded: list[RunInfo] = []
-        self._reported: set[int] = set()
         self._too_early: list[str] = []
 
     def __str__(self) -> str:
@@ -65,7 +64,6 @@ class Intervals:
             due = ctx.run.due_unix_ms
             if not any(run.previous_unix_ms < due <= run.due_unix_ms for run in self._loaded):
                 self._too_early.append(f"the report of {ctx.run} has run before its load")
-            self._reported.add(due)
 
     async def live(self, store: ScheduleStore) -> None:
         """Let the schedules run, repair them, and check that the time is covered.
@@ -76,9 +74,12 @@ class Intervals:
         began = store.timer.now_unix_ms()
         await self._set_up(store)
         await store.start_backfill(
-            "load", iso(began - 3 * _EVERY_MS), iso(began - 1), params={"region": "us"}
+            "load",
+            iso(began - self._luck.randint(1, 3) * _EVERY_MS),
+            iso(began - 1),
+            params={"region": "us"},
         )
-        for _ in range(4):
+        for _ in range(3):
             await asyncio.sleep(self._luck.uniform(0, _BUSY_MS / 2) / 1000)
             await self._meddle(store, began)
         self._is_broken, ended = False, store.timer.now_unix_ms()
@@ -110,12 +111,17 @@ class Intervals:
         elif self._is_edited and way < 0.7:
             await (store.pause if way < 0.6 else store.resume)("load")
         elif not self._is_edited:
+            # Shortly before a due time, where it is in the way.
+            await asyncio.sleep((-store.timer.now_unix_ms() - 100) % _EVERY_MS / 1000)
             with suppress(NotEnded):
                 await store.run("load", due=iso((began_unix_ms // _EVERY_MS - 5) * _EVERY_MS))
                 counts["intervals: runs for a past due time"] += 1
 
     async def _is_repaired(self, store: ScheduleStore, until_unix_ms: int) -> bool:
         """Ask for what has failed, but never for what is missing; tell whether all is done."""
+        state = (await store.find("load")).state
+        if state.skipped or state.missed:
+            raise Violation(f"a due time has had no run: {state}")
         if await store.get_backfill("load") is not None:
             return False
         states = {each.state for each in await store.intervals("load", last=iso(until_unix_ms))}

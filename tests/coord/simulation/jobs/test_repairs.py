@@ -1,0 +1,99 @@
+"""A few repaired nights and schedules, and the mistakes that their simulation must find."""
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import msgspec
+import pytest
+
+from coord.simulation.jobs.combinations.repairs import run_repairs
+from coord.workers.child.attempt import Execution
+from coord.workers.gates import condition_reads
+from coord.workers.jobs import durable, transitions
+from coord.workers.pipelines import retry_plan
+from coord.workers.schedules import firing, manual_runs, plan
+from coord.workers.schedules.schedule import Cause
+
+pytestmark = pytest.mark.long
+_SEEDS = 600  # searched if the known seed of a mistake no longer finds it
+Plant = Callable[[pytest.MonkeyPatch], None]
+
+
+def test_a_few_seeds_end_with_the_data_of_a_good_night() -> None:
+    totals: Counter[str] = Counter()
+    for seed in range(8):
+        outcome = run_repairs(seed)
+        assert outcome.failure == "", f"seed {seed}"
+        totals.update(outcome.counts)
+    assert min(totals["nights: retries"], totals["intervals: repaired"]) > 0
+
+
+def _an_early_return_counts(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Execution, "_may_be_cut_short", lambda self: self.context.stopping)
+
+
+def _a_stopped_function_loses_its_journal(patch: pytest.MonkeyPatch) -> None:
+    for module in (durable, transitions):
+        patch.setattr(module, "is_interrupted", lambda *_: False)
+
+
+def _later_stages_keep_their_results(patch: pytest.MonkeyPatch) -> None:
+    honest = retry_plan._outdated
+
+    def outdated(*args: Any) -> Iterator[tuple[str, str]]:
+        return (each for each in honest(*args) if each[0] == "tidy" or "follows" not in each[1])
+
+    patch.setattr(retry_plan, "_outdated", outdated)
+
+
+def _what_was_removed_stays_so(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(retry_plan, "_needed_before", lambda *_: iter(()))
+
+
+def _any_night_releases_a_report(patch: pytest.MonkeyPatch) -> None:
+    async def by_the_clock(*_: object) -> None:
+        return None
+
+    patch.setattr(condition_reads._Reader, "_done_in_time", by_the_clock)
+
+
+def _a_backfill_makes_holes(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(plan, "_is_held_up_by_the_past", lambda *_: False)
+
+
+def _a_past_day_costs_tonight(patch: pytest.MonkeyPatch) -> None:
+    honest = firing._fire
+
+    def fire(places: Any, known: Any, state: Any, fire: Any, *args: Any, **options: Any) -> Any:
+        move, after = honest(places, known, state, fire, *args, **options)
+        is_backfilling = after.is_backfilling and fire.cause is not Cause.RUN
+        return move, msgspec.structs.replace(after, is_backfilling=is_backfilling)
+
+    patch.setattr(firing, "_fire", fire)
+
+
+def _failed_days_lose_their_parameters(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(manual_runs, "_failed_params", lambda *_: {})
+
+
+MISTAKES: list[tuple[Plant, int, str]] = [
+    (_an_early_return_counts, 0, "the repaired night has"),
+    (_a_stopped_function_loses_its_journal, 0, "was charged"),
+    (_later_stages_keep_their_results, 0, "the repaired night has"),
+    (_what_was_removed_stays_so, 0, "the repaired night has"),
+    (_any_night_releases_a_report, 1, "has run before its load"),
+    (_a_backfill_makes_holes, 1, "a due time has had no run"),
+    (_a_past_day_costs_tonight, 1, "a due time has had no run"),
+    (_failed_days_lose_their_parameters, 1, "was never made up for"),
+]
+
+
+@pytest.mark.parametrize(("plant", "known", "finding"), MISTAKES)
+def test_a_planted_mistake_is_found(
+    monkeypatch: pytest.MonkeyPatch, plant: Plant, known: int, finding: str
+) -> None:
+    plant(monkeypatch)
+    failures = (run_repairs(seed).failure for seed in (known, *range(known % 2, _SEEDS, 2)))
+    assert re.search(finding, next(filter(None, failures), ""))
