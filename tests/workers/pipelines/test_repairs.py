@@ -191,6 +191,17 @@ def test_a_stopped_durable_function_continues_from_its_journal(kit: Kit) -> None
     assert [each for each in effects if "ann" in each] == ["charge ann"]
 
 
+def test_so_does_one_whose_pipeline_was_cancelled_twice(kit: Kit) -> None:
+    made = kit.pipelines.start(Pipeline("night", (Stage("load", listed(bill.call("ann", 60))),)))
+    for _ in range(2):
+        kit.advance(minutes=1)
+        kit.pipelines.cancel(made)
+        kit.run()
+        kit.pipelines.retry(made)
+    kit.advance(hours=2)
+    assert (states(kit, made), effects) == ("done: done", ["charge ann"])
+
+
 def test_the_journal_of_a_stopped_function_goes_with_its_pipeline(kit: Kit) -> None:
     made = night(kit, BILLING, fails="a")
     stopped = next(job for job in kit.jobs() if job.state.value == "cancelled")

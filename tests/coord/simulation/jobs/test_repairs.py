@@ -79,13 +79,13 @@ def _failed_days_lose_their_parameters(patch: pytest.MonkeyPatch) -> None:
 
 
 MISTAKES: list[tuple[Plant, int, str]] = [
-    (_an_early_return_counts, 0, "the repaired night has"),
-    (_a_stopped_function_loses_its_journal, 0, "was charged"),
-    (_later_stages_keep_their_results, 0, "the repaired night has"),
-    (_what_was_removed_stays_so, 0, "the repaired night has"),
-    (_any_night_releases_a_report, 1, "has run before its load"),
-    (_a_backfill_makes_holes, 1, "a due time has had no run"),
-    (_a_past_day_costs_tonight, 1, "a due time has had no run"),
+    (_an_early_return_counts, 2, "the repaired night has"),
+    (_a_stopped_function_loses_its_journal, 12, "was charged"),
+    (_later_stages_keep_their_results, 4, "the repaired night has"),
+    (_what_was_removed_stays_so, 4, "the repaired night has"),
+    (_any_night_releases_a_report, 7, "has run before its load"),
+    (_a_backfill_makes_holes, 31, "a due time has had no run"),
+    (_a_past_day_costs_tonight, 31, "a due time has had no run"),
     (_failed_days_lose_their_parameters, 1, "was never made up for"),
 ]
 
