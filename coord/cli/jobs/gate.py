@@ -58,7 +58,9 @@ def gate() -> None:
     is_flag=True,
     help="With --rearm empty: jobs that arrive while the gate is open join the batch.",
 )
-@click.option("--timeout", "timeout_ms", type=SECONDS, help="Fail if it is shut for so long: 2h.")
+@click.option(
+    "--fail-after", "fail_after_ms", type=SECONDS, help="Fail if it is shut for so long: 2h."
+)
 @click.option("--note", default="", help="A comment.")
 @click.option("--by", default="", help="Name to record.")
 @condition_options
@@ -70,7 +72,7 @@ async def set_(
     rearm: Literal["never", "empty", "unmet"],
     hold_returned: bool,
     admit_late: bool,
-    timeout_ms: int | None,
+    fail_after_ms: int | None,
     note: str,
     by: str,
     **condition: Any,
@@ -97,7 +99,7 @@ async def set_(
             note=note,
             hold_returned=hold_returned,
             admit_late=admit_late,
-            timeout=(timeout_ms or 0) / 1000,
+            timeout=(fail_after_ms or 0) / 1000,
         ),
         by,
     )

@@ -67,8 +67,8 @@ def run_repairs(seed: int, show: Callable[[str], None] | None = None) -> Outcome
 
 def _draw(seed: int) -> Plan:
     luck = Random(f"{seed}/repairs")
-    seats = (Seat(("default",), slots=6, ahead=0, fair=True, ttl_ms=900, is_old=False),)
-    seats *= luck.choice((1, 1, 2))
+    seat = Seat(("default",), slots=6, ahead=0, fair=True, ttl_ms=900, is_old=False)
+    seats = (seat,) * luck.choice((1, 1, 2))
     first_ms, span_ms = (0, 3_000) if seed % 2 else (_BAD_NIGHT_MS, 900)
     faults = tuple(
         Fault(
