@@ -160,7 +160,7 @@ def test_a_call_that_may_have_taken_effect_is_repeated_only_if_idempotent(
 
 
 def test_an_awaited_call_goes_to_the_next_instance_too(dead: str) -> None:
-    async def request(instance: Instance) -> int:
+    async def request(instance: Instance) -> object:
         async with httpx.AsyncClient(trust_env=False) as http:
             return (await http.post(f"http://{instance.address}/good")).status_code
 
