@@ -13,7 +13,7 @@ from coord.client.packets import NEVER_MS
 from coord.client.reads import LEADER, ReadLane
 from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
-from coord.client.watches import HeldWatch, Receipt, WatchSink, WatchTable
+from coord.client.watches import BatchReceipt, HeldWatch, WatchSink, WatchTable
 from coord.client.writes import WriteLane
 from coord.errors import ErrorCode, ProtocolError, error_from
 from coord.old_names.renamed import add_old_names
@@ -92,7 +92,7 @@ class ClientCore:
         """Stop a watch."""
         self.watches.cancel(held)
 
-    def consumed(self, receipt: Receipt) -> None:
+    def consumed(self, receipt: BatchReceipt) -> None:
         """Note that the application has consumed watch events."""
         self.watches.consumed(receipt)
 

@@ -30,7 +30,7 @@ from coord.client.settings import Settings, check_timeout
 from coord.client.shield import outlasting
 from coord.client.watch import Watch, WatchFeed
 from coord.client.watchdog import Watchdog
-from coord.client.watches import HeldWatch, Receipt
+from coord.client.watches import BatchReceipt, HeldWatch
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.old_names.renamed import add_old_names
 from coord.process import forks as process
@@ -338,7 +338,7 @@ class Driver:
         self._check_process()
         self._core.watches.request_progress(held, revision)
 
-    def _consumed(self, receipt: Receipt) -> None:
+    def _consumed(self, receipt: BatchReceipt) -> None:
         if self._is_forked():
             return
         self._core.consumed(receipt)

@@ -14,7 +14,7 @@ from types import TracebackType
 import attrs
 
 from coord.aliases import Duration, to_ms, warns_of_bare_ms
-from coord.client.watches import Receipt
+from coord.client.watches import BatchReceipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.model import Event
 
@@ -162,7 +162,7 @@ class WatchFeed:
         self.timeout_ms = timeout_ms
         self.explain = explain
         """Returns why no node accepts requests, if known."""
-        self.batches: deque[tuple[WatchBatch, tuple[Receipt, ...]]] = deque()
+        self.batches: deque[tuple[WatchBatch, tuple[BatchReceipt, ...]]] = deque()
         self.created = asyncio.Event()
         self.error: CoordError | None = None
         self.ended = False
@@ -171,9 +171,9 @@ class WatchFeed:
         self.silent_ms: Callable[[], float] = float
         self._arrived = asyncio.Event()
         self._stop: Callable[[], None] | None = None
-        self._consume: Callable[[Receipt], None] | None = None
+        self._consume: Callable[[BatchReceipt], None] | None = None
 
-    def attach(self, stop: Callable[[], None], consume: Callable[[Receipt], None]) -> None:
+    def attach(self, stop: Callable[[], None], consume: Callable[[BatchReceipt], None]) -> None:
         """Set the functions that stop the watch and that report consumed batches."""
         self._stop = stop
         self._consume = consume
@@ -186,7 +186,9 @@ class WatchFeed:
             self.revision = revision
             self.created.set()
 
-    def push(self, events: tuple[Event, ...], revision: int, receipts: tuple[Receipt, ...]) -> None:
+    def push(
+        self, events: tuple[Event, ...], revision: int, receipts: tuple[BatchReceipt, ...]
+    ) -> None:
         """Add whole revisions. An unread progress report is replaced by the next batch."""
         if self.batches and not self.batches[-1][0].events:
             self.batches.pop()
@@ -224,7 +226,7 @@ class WatchFeed:
         for _, receipts in waiting:
             self._give_back(receipts)
 
-    def _give_back(self, receipts: tuple[Receipt, ...]) -> None:
+    def _give_back(self, receipts: tuple[BatchReceipt, ...]) -> None:
         if self._consume is not None:
             for receipt in receipts:
                 self._consume(receipt)

@@ -46,6 +46,8 @@ class Meter:
     address: str
     consumed_bytes: int = 0
     told_bytes: int = 0
+    open_receipts: int = 0
+    """How many of its frames are in a backlog."""
     confirmed: int = 0
     """Number of the last watch confirmed by the node, which creates them in order."""
     confirmed_at_tick: int = 0
@@ -64,19 +66,20 @@ class Meter:
 
 
 @attrs.define(eq=False)
-class _Arrival:
+class Receipt:
     """Events that stay in memory until the last of their watches has consumed them."""
 
+    meter: Meter
     size_bytes: int
     left: int = 0
 
 
 @attrs.define(eq=False)
-class Receipt:
+class BatchReceipt:
     """The part that one batch has in the backlog of its watch."""
 
     watch: "HeldWatch"
-    arrival: _Arrival
+    arrival: Receipt
 
 
 class WatchSink(Protocol):
@@ -86,7 +89,9 @@ class WatchSink(Protocol):
         """The watch is active; events after `revision` follow."""
         ...
 
-    def push(self, events: tuple[Event, ...], revision: int, receipts: tuple[Receipt, ...]) -> None:
+    def push(
+        self, events: tuple[Event, ...], revision: int, receipts: tuple[BatchReceipt, ...]
+    ) -> None:
         """Receive whole revisions, complete up to `revision`; return `receipts` once consumed."""
         ...
 
@@ -107,7 +112,7 @@ class HeldWatch:
         step_at_ms: when to create it (again), or to check whether the node has confirmed it.
         attempts: number of consecutive failures.
         timeouts: how many of them were for lack of an answer.
-        pieces: events of an incomplete revision, and `piece_bytes` their size.
+        pieces: events of an incomplete revision, and `receipts` those of their frames.
         wanted: progress was requested, of at least this revision; 0 if not.
         backlog_bytes: size of the batches that were delivered and not consumed yet.
         is_paused: it stays cancelled on its node until the backlog is consumed.
@@ -123,7 +128,7 @@ class HeldWatch:
     step_at_ms: float = 0.0
     attempts: int = 0
     pieces: list[Event] = attrs.field(factory=list)
-    piece_bytes: int = 0
+    receipts: list[Receipt] = attrs.field(factory=list)
     wanted: int = 0
     timeouts: int = 0
     backlog_bytes: int = 0
@@ -198,13 +203,14 @@ class WatchTable:
         if held.number:
             self._send_credit(self._meters[held.address], (held.number,))
 
-    def consumed(self, receipt: Receipt) -> None:
+    def consumed(self, receipt: BatchReceipt) -> None:
         """Accept a returned receipt. With the last one of a paused watch, that continues."""
         held, arrival = receipt.watch, receipt.arrival
         held.backlog_bytes -= arrival.size_bytes
         arrival.left -= 1
         if not arrival.left:
             self._backlog_bytes -= arrival.size_bytes
+            arrival.meter.open_receipts -= 1
         if held.is_paused and not held.backlog_bytes:
             self._resume(held)
 
@@ -248,52 +254,57 @@ class WatchTable:
                 held.next_revision = frame.revision + 1
             held.sink.stands(frame.revision)
 
-    def events(self, address: str, frame: WatchEvents, size_bytes: int, now_ms: float) -> None:
-        """Deliver events to their watches."""
-        arrival, is_led = _Arrival(size_bytes), self._routes.knows_leader(address)
+    def events(
+        self, address: str, frame: WatchEvents, size_bytes: int, now_ms: float = 0.0
+    ) -> None:
+        """Deliver events to their watches. Without `now_ms`, they do not count as news."""
+        meter = self._meters.get(address) or Meter(address)
+        arrival, is_led = Receipt(meter, size_bytes), self._routes.knows_leader(address)
         for number in frame.watches:
             held = self._at(address, number)
             # A full queue may have cost a watch its confirmation, which tells what "from now on"
             # means. It is created again, and has no events until then.
             if held is not None and held.next_revision:
                 if is_led:
-                    held.heard_ms = now_ms
+                    held.heard_ms = max(held.heard_ms, now_ms)
                 self._take(held, frame, arrival)
         # After the pauses, so that a paused watch gets nothing of the new credit.
-        if (meter := self._meters.get(address)) is not None:
-            meter.consumed_bytes += size_bytes
-            if meter.has_step:
-                self._send_credit(meter)
+        meter.consumed_bytes += size_bytes
+        if meter.has_step:
+            self._send_credit(meter)
 
-    def _take(self, held: HeldWatch, frame: WatchEvents, arrival: _Arrival) -> None:
+    def _take(self, held: HeldWatch, frame: WatchEvents, arrival: Receipt) -> None:
         floor = held.next_revision
         events = frame.events
         if events and events[0].kv.mod_revision < floor:
             events = tuple(e for e in events if e.kv.mod_revision >= floor)
         if frame.more:
             held.pieces.extend(events)
-            held.piece_bytes += arrival.size_bytes
+            held.receipts.append(arrival)
             return
         if held.pieces:
             events = (*held.pieces, *events)
-            arrival = _Arrival(held.piece_bytes + arrival.size_bytes)
-        held.pieces, held.piece_bytes = [], 0
+            arrival = Receipt(
+                arrival.meter, sum(each.size_bytes for each in (*held.receipts, arrival))
+            )
+        held.pieces, held.receipts = [], []
         held.next_revision = max(floor, frame.revision + 1)
         if events:
             self._deliver(held, events, arrival)
 
-    def _deliver(self, held: HeldWatch, events: tuple[Event, ...], arrival: _Arrival) -> None:
+    def _deliver(self, held: HeldWatch, events: tuple[Event, ...], arrival: Receipt) -> None:
         most_bytes = self._settings.watch_backlog_bytes
         is_full = self._backlog_bytes >= BACKLOGS_MAX * most_bytes
         if held.backlog_bytes >= (1 if is_full else most_bytes) and not held.is_paused:
             self._pause(held)
         if not arrival.left:
             self._backlog_bytes += arrival.size_bytes
+            arrival.meter.open_receipts += 1
         arrival.left += 1
         held.backlog_bytes += arrival.size_bytes
-        held.sink.push(events, held.next_revision - 1, (Receipt(held, arrival),))
+        held.sink.push(events, held.next_revision - 1, (BatchReceipt(held, arrival),))
 
-    def progress(self, address: str, frame: WatchProgress, now_ms: float) -> None:
+    def progress(self, address: str, frame: WatchProgress, now_ms: float = 0.0) -> None:
         """Handle a progress report; deliver it to watches that requested it."""
         is_led = self._routes.knows_leader(address)
         for number in frame.watches:
@@ -302,7 +313,7 @@ class WatchTable:
             if held is None or held.pieces or not 0 < held.next_revision <= frame.revision + 1:
                 continue
             if is_led:
-                held.heard_ms = now_ms
+                held.heard_ms = max(held.heard_ms, now_ms)
             is_due = held.wish.progress and frame.revision >= held.next_revision
             held.next_revision = frame.revision + 1
             if 0 < held.wanted <= frame.revision:
@@ -470,7 +481,7 @@ class WatchTable:
         del self._held[held.number]
         self._unconfirmed.pop(held.number, None)
         # Nothing is lost: `next_revision` has not advanced, so the next node sends all parts again.
-        held.pieces, held.piece_bytes = [], 0
+        held.pieces, held.receipts = [], []
 
     def _unplace(self, held: HeldWatch, step_at_ms: float) -> None:
         held.number = 0

@@ -14,7 +14,7 @@ from coord.client.core import ClientCore
 from coord.client.credentials import Credentials
 from coord.client.reads import LEADER
 from coord.client.settings import Settings
-from coord.client.watches import HeldWatch, Receipt
+from coord.client.watches import BatchReceipt, HeldWatch
 from coord.errors import CoordError, ErrorCode, HistoryCompacted, MaybeDone, Unavailable
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WatchCreate, WriteFrame
@@ -74,7 +74,7 @@ class RecordingSink:
     def __init__(
         self,
         record: WatchRecord,
-        consume: Callable[[Receipt], None],
+        consume: Callable[[BatchReceipt], None],
         ended: Callable[[WatchRecord, CoordError], None],
         now_ms: Callable[[], float],
     ) -> None:
@@ -88,7 +88,9 @@ class RecordingSink:
         if self.record.newest_when_made is None:
             self.record.newest_when_made = revision
 
-    def push(self, events: tuple[Event, ...], revision: int, receipts: tuple[Receipt, ...]) -> None:
+    def push(
+        self, events: tuple[Event, ...], revision: int, receipts: tuple[BatchReceipt, ...]
+    ) -> None:
         """See WatchSink."""
         self.record.told(events, revision, self._now_ms())
         for receipt in receipts:
@@ -325,7 +327,7 @@ class SimClient:
         self._open_watches.append(self._core.watch(asked, sink, self._schedule.now_ms))
         self._wake()
 
-    def _consume_later(self, receipt: Receipt) -> None:
+    def _consume_later(self, receipt: BatchReceipt) -> None:
         delay_ms = self._luck.choice((0.0, 0.0, 5.0, 400.0)) * self._swarm.time_scale
         core = self._core
 

@@ -10,7 +10,7 @@ import attrs
 from coord.client.core import ClientCore
 from coord.client.credentials import Credentials
 from coord.client.settings import ReadFrom, Settings
-from coord.client.watches import Receipt
+from coord.client.watches import BatchReceipt
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.codec import client_frames, node_frames
 from coord.protocol.frames import (
@@ -104,14 +104,16 @@ class Sink:
     created: list[int] = attrs.field(factory=list)
     events: list[Event] = attrs.field(factory=list)
     batches: list[tuple[tuple[Event, ...], int]] = attrs.field(factory=list)
-    receipts: list[Receipt] = attrs.field(factory=list)
+    receipts: list[BatchReceipt] = attrs.field(factory=list)
     error: CoordError | None = None
 
     def stands(self, revision: int) -> None:
         """Note the making."""
         self.created.append(revision)
 
-    def push(self, events: tuple[Event, ...], revision: int, receipts: tuple[Receipt, ...]) -> None:
+    def push(
+        self, events: tuple[Event, ...], revision: int, receipts: tuple[BatchReceipt, ...]
+    ) -> None:
         """Note a batch."""
         self.batches.append((events, revision))
         self.events.extend(events)
