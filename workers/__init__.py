@@ -22,7 +22,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.app.call": "Call Sending",
         "coord.workers.app.context": "Context NoRetry Retry Skip Snooze current_job",
         "coord.workers.app.handle": "AsyncJobHandle JobHandle JobResult",
-        "coord.workers.app.hooks": "EndedJob Hooks Loss",
+        "coord.workers.app.hooks": "EndedJob Hooks Loss process_index",
         "coord.workers.app.log_fields": "JobLogFields",
         "coord.workers.codecs.codec": "Codec StorageMisconfigured StorageUnavailable Undecodable",
         "coord.workers.codecs.compression": "Compression",

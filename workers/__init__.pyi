@@ -17,6 +17,7 @@ from coord.workers.app.handle import JobResult as JobResult
 from coord.workers.app.hooks import EndedJob as EndedJob
 from coord.workers.app.hooks import Hooks as Hooks
 from coord.workers.app.hooks import Loss as Loss
+from coord.workers.app.hooks import process_index as process_index
 from coord.workers.app.json_form import as_json as as_json
 from coord.workers.app.log_fields import JobLogFields as JobLogFields
 from coord.workers.app.stages import arrival_of as arrival_of

@@ -10,6 +10,7 @@ import struct
 import threading
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
+from typing import Protocol
 
 import msgspec
 
@@ -21,6 +22,9 @@ from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024
+TERM_GRACE_S = 2.0  # from TERM to KILL, for the programs that jobs have started
+TERM_CHECK_S = 0.05
+PROCESS_INDEX = "COORD_PROCESS_INDEX"  # in the environment of a child
 _LOG_BYTES_MIN = 512
 _CALL_LOGS_BYTES = 256 * 1024
 _LENGTH = struct.Struct(">I")
@@ -258,6 +262,8 @@ class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
     log: str = ""
     rss_bytes: int = 0
     progress: tuple[int, int, str] | None = None
+    pause: str = ""
+    """The limit that admits no job meanwhile."""
 
 
 class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
@@ -408,12 +414,25 @@ def log_bytes_max(jobs: int) -> int:
     return max(_LOG_BYTES_MIN, min(LOG_BYTES_MAX, _CALL_LOGS_BYTES // jobs))
 
 
+class ProgramPipe(Protocol):
+    """Brings the output of the programs that a job has started."""
+
+    def drain(self) -> None:
+        """Pass on what they have written so far."""
+        ...
+
+    def close(self) -> None:
+        """Note that the job has ended."""
+        ...
+
+
 class Tail:
     """The end of the output of any number of threads; one listener can follow it."""
 
     _first = _dropped = _delivered = 0
     _listen: LogListener | None = None
     _asked: int | None = None
+    programs: ProgramPipe | None = None
     fields: Callable[[], dict[str, object]] = dict
     """Returns what names the job whose output this is."""
 
@@ -462,6 +481,8 @@ class Tail:
 
     def close(self) -> None:
         """Call the listener with the rest, if there is a listener."""
+        if self.programs is not None:
+            self.programs.drain()
         if self._listen is not None:
             with self._shortening:
                 self._asked = None

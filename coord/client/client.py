@@ -583,5 +583,9 @@ class Client(NodeCalls):
     def _has_ended(self, lease: int) -> bool:
         return self._driver.has_ended(lease)
 
+    def _sure_for_ms(self, lease: int) -> float:
+        ends = (kept.held_until_ms for kept in self._driver.kept_leases() if kept.lease == lease)
+        return max(0.0, next(ends, 0.0) - self._now_ms())
+
     def _now_ms(self) -> float:
         return self._driver.now_ms()

@@ -42,6 +42,8 @@ class LeaseClient(Protocol):
 
     def _has_ended(self, lease: int) -> bool: ...
 
+    def _sure_for_ms(self, lease: int) -> float: ...
+
     def _now_ms(self) -> float: ...
 
 
@@ -128,6 +130,11 @@ class Session:
     @property
     def _is_inherited(self) -> bool:
         return self._pid != process.pid
+
+    @property
+    def sure_for_ms(self) -> float:
+        """For how long the lease surely stands; at 0, a `patient` session may or may not."""
+        return self._client._sure_for_ms(self.lease)
 
     def __await__(self) -> Generator[object, None, Session]:
         return self._start().__await__()

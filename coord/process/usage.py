@@ -31,6 +31,23 @@ def own_memory() -> Memory:
         return Memory(found.vms, found.rss)
 
 
+def resident_bytes(pid: int) -> int:
+    """Return the resident memory of another process."""
+    if sys.platform == "linux":
+        try:
+            with open(f"/proc/{pid}/statm", "rb") as statm:
+                return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        except (OSError, ValueError, IndexError):
+            return 0
+    else:
+        import psutil
+
+        try:
+            return int(psutil.Process(pid).memory_info().rss)
+        except psutil.Error:
+            return 0
+
+
 def release_free_memory() -> None:
     """Return freed memory to the system, which glibc otherwise keeps for the process."""
     import ctypes  # most processes never need it

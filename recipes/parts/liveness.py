@@ -6,8 +6,10 @@ from coord.client.client import Client
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 
 
-def liveness_session(client: SessionStore, ttl_ms: int) -> AbstractAsyncContextManager[KeptLease]:
+def liveness_session(
+    client: SessionStore, ttl_ms: int, *, patient: bool = False
+) -> AbstractAsyncContextManager[KeptLease]:
     """Return a session that no other thread renews while the event loop is blocked."""
     if isinstance(client, Client):
-        return client.session(ttl_ms, blocked_ms_max=0)
+        return client.session(ttl_ms, blocked_ms_max=0, patient=patient)
     return client.session(ttl_ms=ttl_ms)  # other stores need not know the option

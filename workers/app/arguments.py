@@ -66,6 +66,8 @@ def _plain(found: object) -> object:
         return str.__str__(found)
     if is_of_pydantic(type(found)):
         return plain_form(found, to_plain)
+    if getattr(found, "ndim", 0) and callable(tolist := getattr(found, "tolist", None)):
+        return tolist()  # an array of numpy or a similar library
     number = _number(found)
     if number is None:
         raise TypeError(f"Encoding objects of type {type(found).__qualname__} is unsupported")

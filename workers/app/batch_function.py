@@ -126,6 +126,8 @@ class BatchFunction:
         count = len(items)
         if found is None and self._returns_nothing:
             return [None] * count
+        if getattr(found, "ndim", 0) and callable(tolist := getattr(found, "tolist", None)):
+            found = tolist()  # an array, with a row for each job
         if not isinstance(found, list | tuple):
             what = "None" if found is None else f"a {type(found).__name__}"
             detail = "return a list with one outcome for each, or annotate it with `-> None`"

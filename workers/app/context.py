@@ -24,6 +24,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.limit_names import limit_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
 from coord.workers.jobs.waits import Told
@@ -59,12 +60,22 @@ class Misfit(BadArguments):
 
 
 class Snooze(Exception):
-    """Run the job again `after` so long. This is no failure: attempts are counted anew."""
+    """Run the job again `after` so long. This is no failure: attempts are counted anew.
+
+    `pause` names a limit that admits no job for that time, as after the status 429 of a service.
+    """
+
+    pause = ""
 
     @warns_of_bare_ms
     def __init__(
-        self, after_ms: int | timedelta | None = None, *, after: Duration | None = None
+        self,
+        after_ms: int | timedelta | None = None,
+        *,
+        after: Duration | None = None,
+        pause: str = "",
     ) -> None:
+        self.pause = pause and limit_name(pause)
         after_ms = required("after", to_ms("after", after, after_ms))
         check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
         super().__init__(f"the job asks to be run again in {after_ms} ms")
@@ -403,8 +414,8 @@ class Context(HidesPlumbing):
     def checkpoint(self, position: object) -> None:
         """Keep the position from which the job continues if it runs again.
 
-        This is cheap. The position is stored when this run ends, even by the death of its process.
-        If the whole worker is lost, the next run gets the position with which this one began.
+        This is cheap. The newest position is stored within about three seconds, so that it survives
+        the machine, and when this run ends, even by the death of its process.
 
         Args:
             position: numbers, texts, lists and dicts; at most 4,000 bytes as JSON.

@@ -6,6 +6,7 @@ go.
 
 import asyncio
 import inspect
+import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
@@ -100,7 +101,7 @@ class Hooks:
         It is entered before the first job. An async one runs in the event loop of the async jobs.
         If entering raises, the worker does not start; a later process is tried again. It is left
         when the process is replaced or the worker stops, but not if the process is killed. An
-        exception then goes to the worker's log.
+        exception then goes to the worker's log. `process_index()` tells the processes apart.
         """
         return nullcontext()
 
@@ -138,6 +139,14 @@ class Hooks:
         of `App.on_event` have no such gap. It must not block or be `async`. An exception goes to
         the worker's log.
         """
+
+
+def process_index() -> int:
+    """Return the number of this process among the children of its worker, from 0.
+
+    A replacement gets the number of the process that it replaces. Outside of workers it is 0.
+    """
+    return int(os.environ.get("COORD_PROCESS_INDEX", "0"))
 
 
 def enter_process(

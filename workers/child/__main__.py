@@ -7,6 +7,7 @@ an answer, too, and when the pipe closes, the process ends. With `--fork-server`
 imports the application, and its forks do the rest.
 """
 
+import atexit
 import faulthandler
 import gc
 import logging
@@ -36,7 +37,8 @@ from coord.workers.child.process import (
     reset_signals_in_forks,
     rss_bytes,
 )
-from coord.workers.child.programs import lead_group
+from coord.workers.child.program_output import capture_programs
+from coord.workers.child.programs import lead_group, terminate_programs
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child_protocol import Configure, NotLoaded, sendable
 from coord.workers.facade.app import App
@@ -60,6 +62,7 @@ def main(arguments: list[str]) -> None:
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
     logs = JobLogs(as_json="--json" in arguments)
     streams = _part_from_worker(logs)
+    atexit.register(terminate_programs)  # runs last: libraries first end their own processes
     inherited = Inheritance() if "--fork-server" in arguments else None
     with inherited.recording() if inherited else nullcontext():
         functions = _load(app, include, channel)
@@ -78,6 +81,8 @@ def main(arguments: list[str]) -> None:
         wanted = channel.first()
         if isinstance(wanted, Configure):
             state = ProcessState(logs, streams)
+            state.keep_what_imports_do()
+            capture_programs(logs)
             if wanted.concurrent:
                 serve_concurrently(functions, channel, wanted, state, loop.get())
             else:

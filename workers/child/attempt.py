@@ -593,8 +593,11 @@ class Execution:
             return Finished(self.run.run, self._took_us(), log=self._log(), skipped=reason)
         if isinstance(error, Snooze):
             after_ms = _wait_ms(error)
+            if error.pause and error.pause not in self.job.limits:
+                own = ", ".join(self.job.limits) or "none"
+                return self.failed(f"it cannot pause the limit {error.pause}; its limits: {own}")
             if after_ms is not None:
-                return self.put_off(after_ms)
+                return msgspec.structs.replace(self.put_off(after_ms), pause=error.pause)
         if isinstance(error, Retry):
             return self.failed(_with_what_led_to_it(error), after_ms=_wait_ms(error))
         again = not self.context.is_hopeless(error)

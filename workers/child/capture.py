@@ -2,8 +2,8 @@
 
 In a child, `sys.stdout` and `sys.stderr` are replaced before the application is imported. The
 replacements are text files on top of binary ones, as in any program. Their output goes to the log
-of the job that writes it, and to the worker. Output of native code and subprocesses bypasses them;
-the worker keeps the end of it in case the child dies.
+of the job that writes it, and to the worker. Output of native code bypasses them; the worker keeps
+the end of it in case the child dies. For that of programs, see `program_output`.
 """
 
 import contextvars
@@ -42,8 +42,27 @@ class JobLogs:
     def end(self, log: Tail) -> None:
         """Remove the log of a job that has ended."""
         self._open.remove(log)
+        if log.programs is not None:
+            programs, log.programs = log.programs, None
+            programs.close()
         if self._lines and (lines := self._lines.pop(log, None)) is not None:
             self._pass_on(lines.rest())
+
+    def is_open(self, log: Tail | None) -> bool:
+        """Tell whether the job of a log is still running."""
+        return log in self._open
+
+    def is_standard(self, fd: int) -> bool:
+        """Tell whether a descriptor leads to the worker, so that no job has redirected it."""
+        try:
+            return os.path.sameopenfile(fd, self.beyond.fileno())
+        except OSError:
+            return False
+
+    def forget_programs(self) -> None:
+        """Leave the pipes of programs to the process that this one was forked from."""
+        for log in self._open:
+            log.programs = None
 
     def fields(self) -> dict[str, object]:
         """Return what names the calling job."""
@@ -54,6 +73,8 @@ class JobLogs:
         """Add output to the caller's log, and give it to the worker, unless that gets another."""
         log = self.of_caller()
         if log is not None:
+            if (programs := log.programs) is not None:
+                programs.drain()  # they have written first
             log.add(data)
         if (step := step_log.get()) is not None:
             step.add(data)

@@ -1,6 +1,6 @@
 """A process that has imported the application, and forks the children of its worker (Linux).
 
-Its standard input is a socket. Each request is a byte with the three pipes of a new child. It
+Its standard input is a socket. Each request is the index of a new child, with its three pipes. It
 answers with Forked, and later sends Exited, because only a parent learns how a process has ended.
 It runs no jobs and no hooks, and ends after its last child once the socket is closed.
 """
@@ -12,7 +12,9 @@ import signal
 import socket
 
 from coord.workers.child.channel import READ_BYTES, Channel
-from coord.workers.child_protocol import Exited, Forked
+from coord.workers.child_protocol import PROCESS_INDEX, Exited, Forked
+
+_INDEX_DIGITS = 8
 
 
 def serve_forks(channel: Channel) -> list[int]:
@@ -41,7 +43,9 @@ def _fork_on_request(requests: socket.socket, woken: socket.socket, channel: Cha
         if woken.fileno() in dict(readable.poll()):
             woken.recv(READ_BYTES)
             _reap(children, channel)
-        elif not (pipes := socket.recv_fds(requests, 1, 3)[1]):
+            continue
+        index, pipes, _, _ = socket.recv_fds(requests, _INDEX_DIGITS, 3)
+        if not pipes:
             is_open = False
             readable.unregister(requests)
         elif pid := os.fork():
@@ -50,6 +54,7 @@ def _fork_on_request(requests: socket.socket, woken: socket.socket, channel: Cha
             for fd in pipes:
                 os.close(fd)
         else:
+            os.environ[PROCESS_INDEX] = str(int(index))
             return pipes
     os._exit(0)  # each child has run the application's exit handlers
 

@@ -8,16 +8,20 @@ import fcntl
 import gc
 import os
 import random
+import re
 import socket
 import stat
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
 
 _SEED_BITS_MAX = 96  # numpy takes 128 bits from the system, and does not record that it has
+# Pools that are not made anew in a fork. Those of OpenBLAS, jemalloc and others are.
+_POOL_THREAD = re.compile(r"polars-\d|async-executor|rayon|tokio-|grpc|event_engine|cuda")
 
 
 class Inheritance:
@@ -64,6 +68,8 @@ class Inheritance:
         for thread in threading.enumerate():
             if thread is not threading.main_thread():
                 yield f"started the thread {thread.name}, which forks would lack"
+        for name in filter(_POOL_THREAD.match, _native_threads()):
+            yield f"started the native thread {name}, which forks would wait for in vain"
         for peer in filter(None, map(_peer_of, self._sockets)):
             yield f"connected to {peer}, and forks would share the connection"
         for fd in self._files:
@@ -96,6 +102,14 @@ class Inheritance:
             bits.__setstate__(type(bits)().__getstate__())  # with the seed for its `spawn`
         if (numpy_random := sys.modules.get("numpy.random")) is not None:
             numpy_random.seed()  # as Python does for the module `random`
+
+
+def _native_threads() -> Iterator[str]:
+    """Yield the names of the other threads of this process, as the system knows them."""
+    for task in sorted(Path("/proc/self/task").iterdir()):
+        with suppress(OSError):  # it has just ended
+            if task.name != str(os.getpid()):
+                yield (task / "comm").read_text(errors="replace").strip()
 
 
 def _instances(module: str, name: str) -> list[Any]:

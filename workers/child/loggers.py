@@ -30,25 +30,59 @@ class _Assignments:
         logging.Filterer.__setattr__ = self.hook  # type: ignore[method-assign]
 
 
+Snapshot = dict[logging.Logger, tuple[Any, ...]]
+
+
+def snapshot() -> Snapshot:
+    """Return the settings of all loggers, with copies of their lists."""
+    manager = logging.Logger.manager
+    found = [each for each in list(manager.loggerDict.values()) if isinstance(each, logging.Logger)]
+    return {
+        each: (list(each.handlers), list(each.filters), *_settings(each)[2:])
+        for each in (manager.root, *found)
+    }
+
+
 class LoggerSettings:
     """The loggers that exist now, and their settings."""
 
     def __init__(self) -> None:
-        self._manager = manager = logging.Logger.manager
-        found = [each for each in manager.loggerDict.values() if isinstance(each, logging.Logger)]
-        self._disabled_below = manager.disable
-        self._loggers = [manager.root, *found]
-        self._settings = list(map(_settings, self._loggers))
-        lists: list[list[Any]] = [each for kept in self._settings for each in kept[:2]]
-        handlers = {id(each): each for logger in self._loggers for each in logger.handlers}
-        self._handlers = [each for each in handlers.values() if _is_complete(each)]
-        self._handler_settings = list(map(_handler_settings, self._handlers))
-        lists += [each.filters for each in self._handlers]
-        self._empty = [each for each in lists if not each]
-        self._filled = [each for each in lists if each]
-        self._contents = [each.copy() for each in self._filled]
+        self._manager = logging.Logger.manager
+        self._disabled_below = self._manager.disable
         self._assignments = _Assignments()
         self._checked_count = 0
+        self._kept = snapshot()
+        self._loggers = list(self._kept)
+        self._handlers: list[logging.Handler] = []
+        self._handler_settings: list[tuple[Any, ...]] = []
+        self._index()
+
+    def keep_changes(self, before: Snapshot) -> None:
+        """Make what has changed since a snapshot part of the settings that are restored."""
+        now = snapshot()
+        changed = [each for each in self._loggers if now.get(each) != before.get(each)]
+        for logger in changed:
+            settings = zip(self._kept[logger], before[logger], now[logger], strict=True)
+            self._kept[logger] = tuple(kept if old == new else new for kept, old, new in settings)
+        if changed:
+            self._index()
+
+    def _index(self) -> None:
+        """Note which lists to check, and what belongs into them."""
+        self._settings = [(*_settings(each)[:2], *self._kept[each][2:]) for each in self._loggers]
+        lists: list[tuple[list[Any], list[Any]]] = [
+            pair
+            for logger, own in zip(self._loggers, self._settings, strict=True)
+            for pair in zip(own[:2], self._kept[logger][:2], strict=True)
+        ]
+        for handler in (each for kept in self._kept.values() for each in kept[0]):
+            if _is_complete(handler) and not any(each is handler for each in self._handlers):
+                self._handlers.append(handler)
+                self._handler_settings.append(_handler_settings(handler))
+        lists += [(each.filters, each.filters.copy()) for each in self._handlers]
+        self._empty = [own for own, content in lists if not content]
+        self._filled = [own for own, content in lists if content]
+        self._contents = [content for _, content in lists if content]
         hooks = {type(each).__setattr__ for each in (*self._loggers, *self._handlers)}
         self._is_counted = hooks == {self._assignments.hook}  # a subclass may have its own
 

@@ -2,8 +2,9 @@
 
 What a job changes in the process is undone, so that the next job finds it unchanged. This covers
 the current folder, umask, environment, time zone, locale, signal handlers, loggers and standard
-streams. Variables of modules are kept, as caches should be. Processes forked by jobs handle signals
-as usual, and never answer for the job.
+streams. Variables of modules are kept, as caches should be, and so is what the import of a module
+has changed, because no later job repeats it. Processes forked by jobs handle signals as usual, and
+never answer for the job.
 """
 
 import importlib
@@ -12,17 +13,18 @@ import logging
 import os
 import signal
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable
 from operator import attrgetter
 from types import FrameType
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from coord.old_names.renamed import add_old_names
 from coord.process.usage import own_memory
 from coord.workers.child.capture import JobLogs, StandardStreams
-from coord.workers.child.loggers import LoggerSettings
+from coord.workers.child.loggers import LoggerSettings, snapshot
 
 log = logging.getLogger("coord.workers")
 if sys.platform == "darwin":
@@ -45,6 +47,24 @@ _HANDLERS: dict[signal.Signals, Callable[[int, FrameType | None], object] | sign
 }
 
 
+class _Settings(NamedTuple):
+    environment: dict[bytes, bytes]
+    handlers: list[Any]
+    locale: str
+    umask: int
+    folder: str
+
+    @classmethod
+    def now(cls) -> "_Settings":
+        os.umask(umask := os.umask(0o077))  # it can only be read by setting it
+        try:
+            folder = os.getcwd()
+        except OSError:  # it was deleted
+            folder = ""
+        handlers = list(map(_handler_of, _SIGNALS))
+        return cls(_environment(os).copy(), handlers, _locale(locale.LC_ALL), umask, folder)
+
+
 class ProcessState:
     """The state of a child after importing the application."""
 
@@ -57,13 +77,55 @@ class ProcessState:
         self._environment = _environment(os).copy()
         self._locale = locale.setlocale(locale.LC_ALL)
         self._handlers = list(map(_handler_of, _SIGNALS))
+        self._loggers = LoggerSettings()
         self._parts: tuple[Callable[[], None], ...] = (
             streams.restore, self._restore_signals, self._restore_files,
-            self._restore_environment, LoggerSettings().restore,
+            self._restore_environment, self._loggers.restore,
         )  # fmt: skip
+        self._importing: set[int] = set()
+        """The threads that are in an import."""
+
+    def keep_what_imports_do(self) -> None:
+        """From now on, make the changes of each import part of the state that is restored."""
+        machinery: Any = importlib.import_module("_frozen_importlib")
+        load = machinery._load_unlocked
+
+        def load_and_keep(spec: object) -> object:
+            if (thread := threading.get_ident()) in self._importing:
+                return load(spec)
+            before, loggers = _Settings.now(), snapshot()
+            self._importing.add(thread)
+            try:
+                return load(spec)
+            finally:  # also after an error, because the modules that it has imported stay
+                self._keep(before, _Settings.now())
+                self._loggers.keep_changes(loggers)
+                self._importing.discard(thread)
+
+        # Tracebacks and warnings skip the frames of this file name, as for any import.
+        own = load.__code__.co_filename
+        load_and_keep.__code__ = load_and_keep.__code__.replace(co_filename=own)
+        machinery._load_unlocked = load_and_keep
+
+    def _keep(self, before: "_Settings", after: "_Settings") -> None:
+        for name in before.environment.keys() - after.environment.keys():
+            self._environment.pop(name, None)
+        self._environment.update(after.environment.items() - before.environment.items())
+        for at, handler in enumerate(after.handlers):
+            if handler is not before.handlers[at]:
+                self._handlers[at] = handler
+        if after.locale != before.locale:
+            self._locale = after.locale
+        if after.umask != before.umask:
+            self._umask = after.umask
+        if after.folder != before.folder:
+            os.close(self._folder_fd)
+            self._folder_fd = os.open(".", getattr(os, "O_PATH", os.O_RDONLY))
 
     def restore(self) -> None:
         """Undo the changes of jobs; a change that cannot be undone is logged and left."""
+        if self._importing:  # its changes are not known yet
+            return
         for part in self._parts:
             try:
                 part()

@@ -1,7 +1,6 @@
 """Ends the programs that a job has started, through the process group of the child."""
 
 import fcntl
-import math
 import os
 import signal
 import sys
@@ -9,11 +8,8 @@ import time
 
 import msgspec
 
-from coord.workers.child_protocol import Failed, Outcome
-
-_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-_CLOCKS_DIFFER_S = 0.02
-_STATE, _START_TIME = 0, 19  # fields of stat after the name; see proc(5)
+from coord.process.groups import has_followers, is_cleaning_up
+from coord.workers.child_protocol import TERM_CHECK_S, TERM_GRACE_S, Failed, Outcome
 
 
 def lead_group() -> None:
@@ -45,57 +41,18 @@ def ending_programs(outcome: Outcome) -> Outcome:
     The program must not run beside the next attempt. It is not killed alone, because a module may
     keep it for later jobs, as a pool of processes.
     """
-    if isinstance(outcome, Failed) and _runs_program_younger_than(outcome.took_us / 1e6):
+    if isinstance(outcome, Failed) and has_followers(os.getpid(), outcome.took_us / 1e6):
         return msgspec.structs.replace(outcome, replace=True)
     return outcome
 
 
-def _runs_program_younger_than(age_s: float) -> bool:
-    """Tell whether this process leads a group with another, recently started process."""
-    own, since_s = os.getpid(), _now_s() - age_s  # before the search, which takes time itself
-    try:
-        if sys.platform == "linux":
-            pids = [int(name) for name in os.listdir("/proc") if name.isdecimal()]
-        else:
-            import psutil
-
-            pids = psutil.pids()
-    except FileNotFoundError:  # no /proc
-        return False
-    except OSError:  # the job has used up all descriptors, which is as good a reason
-        return True
-    return any(pid != own and _runs(pid, own, since_s) for pid in pids)
-
-
-def _runs(pid: int, group: int, since_s: float) -> bool:
-    try:
-        return os.getpgid(pid) == group and _started_s(pid) >= since_s
-    except OSError:  # it has just ended
-        return False
-
-
-def _now_s() -> float:
-    """Return the time of the clock by which the system records the starts of processes."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    else:
-        return time.time()
-
-
-def _started_s(pid: int) -> float:
-    """Return the latest time at which a process can have started; -inf if it has ended."""
-    if sys.platform == "linux":
-        with open(f"/proc/{pid}/stat", "rb") as stat:
-            fields = stat.read().rpartition(b")")[2].split()
-        started_s = (int(fields[_START_TIME]) + 2) / _TICKS_PER_S  # it is rounded down
-        return -math.inf if fields[_STATE] == b"Z" else started_s
-    else:
-        import psutil
-
-        try:
-            found = psutil.Process(pid)
-            if found.status() == psutil.STATUS_ZOMBIE:
-                return -math.inf
-            return float(found.create_time()) + _CLOCKS_DIFFER_S
-        except psutil.Error:
-            return -math.inf
+def terminate_programs() -> None:
+    """Send TERM to the programs that jobs have left running, and give them time to clean up."""
+    own, until_s = os.getpid(), time.monotonic() + TERM_GRACE_S
+    if os.getpgid(0) != own or not is_cleaning_up(own):
+        return
+    handler = signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    os.killpg(own, signal.SIGTERM)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL if handler is None else handler)
+    while is_cleaning_up(own) and time.monotonic() < until_s:
+        time.sleep(TERM_CHECK_S)

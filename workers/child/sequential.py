@@ -33,7 +33,7 @@ from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import INTERRUPT, ProcessState
-from coord.workers.child.programs import ending_programs
+from coord.workers.child.programs import ending_programs, terminate_programs
 from coord.workers.child_protocol import (
     Cancel,
     Configure,
@@ -247,7 +247,10 @@ class SequentialRunner:
             call = self._call_with_alarm if attempt.job.soft_limit_ms else self._call
             return attempt.finished(call(attempt))
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
-            return ending_programs(attempt.raised(error))
+            outcome = attempt.raised(error)
+            if (checked := ending_programs(outcome)) is not outcome:
+                terminate_programs()  # before the next attempt can start
+            return checked
         finally:
             self._state.logs.end(attempt.tail)
 

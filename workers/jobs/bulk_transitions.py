@@ -23,7 +23,7 @@ _LIMITS_MAX = 4
 def can_admit_many(job: Job, kv: KeyValue) -> bool:
     """Tell whether `admit_many` covers a parked job that needs no token, in an open queue."""
     is_small = len(kv.value) <= ROW_VALUE_BYTES_MAX
-    return is_small and not job.metered and _has_simple_limits(job)
+    return is_small and not (job.metered or job.costs) and _has_simple_limits(job)
 
 
 def admit_many(

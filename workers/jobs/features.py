@@ -31,6 +31,7 @@ class Feature(Enum):
     RUNS = "runs"  #: runs have parameters, relative times and deadlines; backfills go in order
     PAGED_RESULTS = "paged-results"  #: a job of a pipeline returns a list larger than one value
     # Since 0.5.0.
+    LIMIT_COSTS = "limit-costs"  #: jobs have costs in limits, and limits have pauses
     REPAIRS = "repairs"  #: pipelines keep going, skip and time out; schedules owe due times
 
 

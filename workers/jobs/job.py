@@ -200,6 +200,12 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
         lost: how many of its `tries` were lost with their workers, and are not yet in `history`.
         in_line_revision: since when it is ready or parked, if it has moved between the two and a
             gate may need to know; else 0.
+        started_claim: under which of the store's claims its start was recorded; see `losses`.
+        started_in_company: whether the loss of that run would say nothing against this job.
+        lost_at: when it has returned from lost workers, without a start, before it was parked.
+        was_lost: whether it has lost a worker since its last run that had an outcome.
+        crashes: how many runs in a row have ended with its worker, or with a shared process.
+        costs: what its last admission took of each limit, as far as that is more than 1.
     """
 
     name: str
@@ -234,6 +240,12 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
     was_claimed: bool = False
     lost: int = 0
     in_line_revision: int = 0
+    started_claim: int = 0
+    started_in_company: bool = False
+    lost_at: tuple[int, ...] = ()
+    was_lost: bool = False
+    crashes: int = 0
+    costs: dict[str, int] = {}
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         soft_limit: Duration = ALIAS

@@ -479,6 +479,16 @@ class KeyLayout:
         """Return the prefix of the workers that know a feature."""
         return self.features + name.encode() + b"/"
 
+    @property
+    def sessions(self) -> bytes:
+        """The prefix of the tombstones of living workers; see `losses`."""
+        return self.features + b"@living/"
+
+    @property
+    def tombstones(self) -> bytes:
+        """The prefix of the tombstones of workers whose leases have ended."""
+        return self.features + b"@ended/"
+
     def order(self, worker: str) -> bytes:
         """Return the key for orders to a worker."""
         return self.space + b"order/" + worker.encode()

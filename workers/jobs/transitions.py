@@ -40,6 +40,7 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
+from coord.workers.jobs.losses import after_losses, has_room_for_record
 from coord.workers.jobs.run_info import record_job_outcome
 from coord.workers.jobs.states import State
 
@@ -446,11 +447,13 @@ def admit_if(
     *,
     metered: bool = False,
     gated: bool = False,
+    costs: dict[str, int] | None = None,
 ) -> Move:
     """Return the step of `admit`, given the conditions on which the decision is based.
 
     With `metered`, its entries are PENDING until its worker reports the start. With `gated`, it
-    keeps its `in_line_since`, by which a gate knows the members of a batch.
+    keeps its `in_line_since`, by which a gate knows the members of a batch. Its entries have
+    the `costs`, by limit.
 
     Raises:
         Misuse: the job is too large to be marked as metered.
@@ -458,12 +461,14 @@ def admit_if(
     # Built without the checks of `ops`, which cost a tenth of an admission: the store has accepted
     # the value, and keys with these names.
     ready, name, value = places.queue(job_id.queue).ready, job_id.encode(), kv.value
-    if gated or metered != job.metered:
+    costs = costs or {}
+    if gated or metered != job.metered or costs != job.costs:
         job = _staying_in_line(kv, job) if gated else job
-        value = encode_job(msgspec.structs.replace(job, metered=metered))
+        value = encode_job(msgspec.structs.replace(job, metered=metered, costs=costs))
     steps: list[TxnOp] = [DeleteRange(kv.key), Put(ready + job_id.item.encode(), value)]
-    for waiting, admitted in _entry_prefixes(places, job.limits):
-        steps += (DeleteRange(waiting + name), Put(admitted + name, PENDING if metered else b""))
+    for limit, waiting, admitted in _entry_prefixes(places, job.limits):
+        entry = (PENDING if metered else b"") + _cost_entry(costs, limit)
+        steps += (DeleteRange(waiting + name), Put(admitted + name, entry))
     is_unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
     return Move((is_unchanged, *unchanged, *order.nobody_before(places, job_id, job)), tuple(steps))
 
@@ -472,13 +477,28 @@ def report_start(places: KeyLayout, job_id: JobId, held: KeyValue, job: Job) -> 
     """Return the step that tells the limits of a metered job, claimed as `held`, of its start."""
     return Move(
         (ops.created(held.key, "==", held.create_revision),),
-        tuple(ops.put(places.admitted(limit) + job_id.encode()) for limit in job.limits),
+        tuple(
+            ops.put(places.admitted(limit) + job_id.encode(), _cost_entry(job.costs, limit))
+            for limit in job.limits
+        ),
     )
 
 
+def _cost_entry(costs: Mapping[str, int], limit: str) -> bytes:
+    return b"%d" % costs[limit] if limit in costs else b""
+
+
+def read_admission(entry: bytes) -> tuple[bool, int]:
+    """Return whether the job of an entry under admitted/ is yet to start, and its cost."""
+    cost = entry.removeprefix(PENDING)
+    return len(cost) < len(entry), int(cost) if cost.isdigit() else 1
+
+
 @lru_cache(maxsize=1024)
-def _entry_prefixes(places: KeyLayout, limits: tuple[str, ...]) -> tuple[tuple[bytes, bytes], ...]:
-    return tuple((places.waiting(limit), places.admitted(limit)) for limit in limits)
+def _entry_prefixes(
+    places: KeyLayout, limits: tuple[str, ...]
+) -> tuple[tuple[str, bytes, bytes], ...]:
+    return tuple((limit, places.waiting(limit), places.admitted(limit)) for limit in limits)
 
 
 def park(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> Move:
@@ -497,7 +517,10 @@ def revoke(
     for the old key.
     """
     job = _staying_in_line(kv, job)
-    counted = msgspec.structs.replace(job, tries=job.tries + kv.claims, lost=job.lost + kv.claims)
+    counted = after_losses(job, kv.claims)
+    if has_room_for_record(kv):  # the next worker finds out whether the job had started
+        unexplained = (kv.create_revision,) if kv.claims > job.started_claim else ()
+        counted = msgspec.structs.replace(counted, lost_at=(*job.lost_at, *unexplained))
     return Move(
         (ops.modified(kv.key, "==", kv.mod_revision),),
         (ops.delete(kv.key), *_parking(places, job_id, counted, limits)),
@@ -529,7 +552,8 @@ def replay(
     at, item = places.queue(job_id.queue), job_id.item.encode()
     fresh = msgspec.structs.replace(
         job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0,
-        was_claimed=False, lost=0, in_line_revision=0,
+        was_claimed=False, lost=0, in_line_revision=0, started_claim=0, started_in_company=False,
+        lost_at=(), was_lost=False, crashes=0,
     )  # fmt: skip
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
     steps += order.entering(places, job_id, job)

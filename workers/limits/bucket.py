@@ -50,8 +50,8 @@ def tokens(rule: Rule, bucket: Bucket) -> int:
 
 
 def taken(rule: Rule, bucket: Bucket, count: int) -> Bucket:
-    """Return the bucket after `count` jobs were admitted."""
-    assert 0 <= count <= tokens(rule, bucket)
+    """Return the bucket after `count` tokens were taken; a cost above the burst leaves a debt."""
+    assert 0 <= count <= tokens(rule, bucket) or rule.cost
     return msgspec.structs.replace(bucket, drops=bucket.drops - count * rule.period_ms)
 
 

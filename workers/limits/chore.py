@@ -245,6 +245,9 @@ class _Round:
         self._rooms: dict[str, int | None] = {}
         self._refills: dict[str, int] = {}
         self._used: Counter[str] = Counter()
+        self._costs: dict[Ticket, dict[str, int]] = {}
+        self._saving: set[str] = set()
+        """The limits that a job was too costly for; no later one overtakes it."""
         self.served: dict[LaneKey, None] = {}
         """The lanes from which jobs were chosen."""
         self.missed: dict[LaneKey, None] = {}
@@ -255,7 +258,7 @@ class _Round:
         for name in refilled:
             self._looked_at[name] = None
             self._lanes.wake(name)
-        chosen = self._lanes.choose(self._room, ROUND_JOBS)
+        chosen = self._lanes.choose(self._room_in_jobs, ROUND_JOBS)
         self._schedule_refills()  # a token that comes while this round goes on needs another round
         jobs, repairs = await self._read(chosen)
         self._now_unix_ms = self._timer.now_unix_ms()
@@ -281,7 +284,7 @@ class _Round:
         gone = [ticket for ticket in chosen if ticket not in jobs]
         self.missed = {(ticket[0], chosen[ticket]): None for ticket in (*gone, *refused)}
         planned = Counter(itertools.chain.from_iterable(chosen.values()))
-        for name in planned - self._used:
+        for name in (*(planned - self._used), *filter(self._usage.has_cost, self._used)):
             self._lanes.wake(name)
         return sum(done) == len(refused)
 
@@ -298,9 +301,12 @@ class _Round:
         places, unchanged = self._term.places, cache(self._unchanged)
         is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
         has_rate = cache(lambda limits: any(map(self._usage.has_rate, limits)))
+        with_costs = cache(lambda limits: tuple(filter(self._usage.has_cost, limits)))
         in_bulk = _fit_for_bulk(jobs.values())
         moves: dict[Ticket, Move] = {}
-        for ticket, (job_id, kv, job) in jobs.items():
+        saved_for = self._usage.saved_for()
+        for ticket in sorted(jobs, key=lambda each: each not in saved_for) if saved_for else jobs:
+            job_id, kv, job = jobs[ticket]
             queue = job_id.queue
             access = self._access.of(queue)
             if not access.lets_start(kv, job):
@@ -310,16 +316,17 @@ class _Round:
             elif is_limited(queue) and queue_limit(queue) not in job.limits:
                 self._backlog.put_back(ticket, chosen[ticket])
                 repairs.append(_under_queue_limit(places, job_id, kv, job))
-            elif self._occupy(ticket, chosen[ticket], job.limits):
-                if (queue, job.limits) in in_bulk and access.is_open and not has_rate(job.limits):
+            elif self._occupy(ticket, chosen[ticket], job, with_costs(job.limits)):
+                is_plain = access.is_open and not (has_rate(job.limits) or with_costs(job.limits))
+                if (queue, job.limits) in in_bulk and is_plain:
                     self._alike.setdefault((queue, job.limits), {})[ticket] = kv
                     continue
                 guards = unchanged(job.limits, queue)
                 admit = partial(admit_if, places, job_id, kv, job, guards, gated=not access.is_open)
-                if has_rate(job.limits):
+                if (is_metered := has_rate(job.limits)) or ticket in self._costs:
                     with suppress(Misuse):  # a job of the maximum size has no room for the mark
-                        moves[ticket] = admit(metered=True)
-                        self._metered[ticket] = job.limits
+                        moves[ticket] = admit(metered=is_metered, costs=self._costs.get(ticket))
+                        self._metered |= {ticket: job.limits} if is_metered else {}
                 if ticket not in moves:
                     moves[ticket] = admit()
         return moves
@@ -357,6 +364,10 @@ class _Round:
             self._rooms[name] = self._usage.room(name, self._now_unix_ms)
         return self._rooms[name]
 
+    def _room_in_jobs(self, name: str) -> int | None:
+        room = self._room(name)
+        return room and self._usage.jobs_for(name, room)
+
     async def _read(
         self, chosen: Mapping[Ticket, tuple[str, ...]]
     ) -> tuple[dict[Ticket, tuple[JobId, KeyValue, Job]], list[Move]]:
@@ -380,23 +391,41 @@ class _Round:
             orphans.append(Move((unchanged,), tuple(map(ops.delete, entries))))
         return jobs, orphans
 
-    def _occupy(self, ticket: Ticket, chosen_for: tuple[str, ...], limits: tuple[str, ...]) -> bool:
+    def _occupy(
+        self, ticket: Ticket, chosen_for: tuple[str, ...], job: Job, with_costs: tuple[str, ...]
+    ) -> bool:
         """Count a job at all its limits, or return it to its lane if one does not admit it."""
-        for name in limits:
+        for name in job.limits:
             overtakes = name not in chosen_for and self._lanes.needs(name)
-            if overtakes or self._room(name) == self._used[name]:
-                self._backlog.put_back(ticket, limits)
+            room = self._room(name)
+            if overtakes or name in self._saving or (room is not None and room <= self._used[name]):
+                self._backlog.put_back(ticket, job.limits)
                 return False
-        for name in dict.fromkeys(limits):
-            self._usage.promise(name, ticket)
-            self._used[name] += 1
+        costs = {name: self._cost(name, ticket, job) for name in with_costs}
+        for name, cost in costs.items():
+            if not self._usage.fits(name, ticket, cost, (self._room(name) or 0) - self._used[name]):
+                self._saving.add(name)
+                self._backlog.put_back(ticket, job.limits)
+                return False
+        if costs := {name: cost for name, cost in costs.items() if cost > 1}:
+            self._costs[ticket] = costs
+        for name in dict.fromkeys(job.limits):
+            self._usage.promise(name, ticket, cost := costs.get(name, 1))
+            self._used[name] += cost
         return True
+
+    def _cost(self, limit: str, ticket: Ticket, job: Job) -> int:
+        if (cost := self._usage.cost(limit, job)) is None:
+            why = "a job has no readable number for the cost of its limit, and counts as 1"
+            log.warning(why, job=str(job_of(ticket)), name=job.name, limit=limit)
+        return cost or 1
 
     def _undo(self, ticket: Ticket, limits: tuple[str, ...]) -> None:
         self._backlog.put_back(ticket, limits)
         for name in limits:
             self._usage.withdraw(name, ticket)
-            self._usage.refund(name, ticket if ticket in self._metered else None)
+            cost = self._costs.get(ticket, {}).get(name, 1)
+            self._usage.refund(name, ticket if ticket in self._metered else None, cost)
             self._lanes.wake(name)
 
     def _unchanged(self, limits: tuple[str, ...], queue: str = "") -> tuple[Compare, ...]:

@@ -10,6 +10,7 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import Move
@@ -71,8 +72,19 @@ class LimitKind(Kind[Limit]):
         self, name: str, old: Limit | None, new: Limit | None, by: str, why: str
     ) -> Move:
         """See Kind."""
-        value = None if new is None else encode_rule(new, await user_of(self.client))
+        value = None if new is None else await self.stored(new)
         return Move((), tuple(self.steps(name, value)))
+
+    async def stored(self, rule: Limit) -> bytes:
+        """Return a rule as this user stores it.
+
+        Raises:
+            Refused: it has a cost, and a worker of an older version is running.
+        """
+        if rule.cost:
+            features = Features(self.client, self.places)
+            await features.require(Feature.LIMIT_COSTS, "a limit with a cost")
+        return encode_rule(rule, await user_of(self.client))
 
     def steps(self, name: str, value: bytes | None) -> list[TxnOp]:
         """Return the operations that store an encoded rule, or remove it for None."""

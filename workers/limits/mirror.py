@@ -12,7 +12,7 @@ from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import PENDING
+from coord.workers.jobs.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.rule import is_pattern
@@ -92,6 +92,10 @@ class LimitMirror:
                     woken[name] = None
             elif part == b"line":
                 (self.backlog.enter_line if is_put else self.backlog.leave_line)(name, job)
+            elif part == b"pause":
+                self.usage.set_pause(name, job, is_set=is_put)
+                ruled.append(name)
+                woken[name] = None
             elif part == b"rule":
                 self.usage.set_rule(name, event.kv if is_put else None)
                 ruled.append(name)
@@ -118,6 +122,9 @@ class LimitMirror:
             elif part == b"rule":
                 self.usage.set_rule(name, kv)
                 named.append(name)
+            elif part == b"pause":
+                self.usage.set_pause(name, job, is_set=True)
+                named.append(name)
             elif part == b"bucket" and (bucket := decode_bucket(kv.value)):
                 self.usage.set_bucket(name, bucket, kv.mod_revision)
                 named.append(name)
@@ -126,8 +133,12 @@ class LimitMirror:
     def _count(self, name: str, job: bytes, entry: KeyValue | None) -> None:
         """Note the entry of an admitted job; None if it was deleted."""
         ticket, usage = ticket_of(job) or job, self.usage
-        (usage.release if entry is None else usage.occupy)(name, ticket)
-        if usage.set_pending(name, ticket, is_pending=entry is not None and entry.value == PENDING):
+        is_pending, cost = read_admission(entry.value) if entry and entry.value else (False, 1)
+        if entry is None:
+            usage.release(name, ticket)
+        else:
+            usage.occupy(name, ticket, cost)
+        if usage.set_pending(name, ticket, is_pending=is_pending):
             self.started[name] = None
 
     def _parts(self, key: bytes) -> tuple[str, bytes, bytes]:

@@ -96,7 +96,7 @@ class Permits:
             _, limits = lane
             ruled = [name for name in limits if self._usage.has_rule(name)]
             is_bound = any(self._usage.is_just_full(name, SLOTS_MAX) for name in ruled)
-            if is_bound and self._lanes.is_alone(lane, ruled) and self._can_pass_on(ruled):
+            if is_bound and self._lanes.is_alone(lane, ruled) and self._can_pass_on(list(limits)):
                 self._issued[lane] = ruled
                 permit = msgspec.msgpack.encode(Permit(limits, conditions(limits)))
                 puts.append(ops.put(self._places.permit(ruled[0]), permit))

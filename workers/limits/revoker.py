@@ -189,6 +189,6 @@ class Revoker:
             for name in each.job.limits:
                 # A job that was lost with its worker may have started.
                 if each.job.metered and not each.kv.claims:
-                    self._usage.refund(name, each.ticket)
+                    self._usage.refund(name, each.ticket, each.job.costs.get(name, 1))
                 freed[name] = None
         return list(freed)

@@ -7,6 +7,7 @@ The rule of a pattern such as "tenant.*" applies to each limit whose name begins
 unless that has a rule of its own, or fits a longer pattern.
 """
 
+import math
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -19,12 +20,14 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, limit_name
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.jobs.order import width_of
 
 NUMBER_MAX = 1_000_000_000
 BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
+COST_CHARS_MAX = 200
 QUEUE = "queue."
 PATTERN_DOTS_MAX = 8  # each pattern that a limit could fit is a condition of its admissions
 _WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text
@@ -40,12 +43,15 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
         period: the period of `rate`.
         burst: number of jobs that start at once after a quiet time; 0 for what the rate allows in
             50 ms, but at least 1.
+        cost: the argument, or else the header, that tells how much of the limit a job takes. The
+            other numbers then count these units instead of jobs. "" for one unit each.
     """
 
     concurrency: int = 0
     rate: int = 0
     period_ms: int = 1_000
     burst: int = 0
+    cost: str = ""
     if TYPE_CHECKING:
         period: Duration = ALIAS
 
@@ -60,7 +66,19 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
             parts.append(f"{self.concurrency} at once")
         if self.rate:
             parts.append(f"{self.rate} per {self.period_ms} ms")
+        if self.cost:
+            parts.append(f"counted in {self.cost}")
         return ", ".join(parts) or "any number"
+
+    def cost_of(self, job: Job) -> int | None:
+        """Return how many units a job takes, rounded up to at least 1; None if it does not say."""
+        if not self.cost:
+            return 1
+        found = job.args.get(self.cost, job.headers.get(self.cost))
+        try:
+            return min(max(1, math.ceil(float(found))), NUMBER_MAX)  # type: ignore[arg-type]
+        except (TypeError, ValueError, OverflowError):
+            return None
 
 
 Rule = Limit  # the same, by another name
@@ -75,6 +93,9 @@ def check_rule(rule: Limit) -> Limit:
     for name in ("concurrency", "rate", "burst"):
         check_whole(name, getattr(rule, name), 0, NUMBER_MAX)
     check_whole("period_ms", rule.period_ms, 1, NUMBER_MAX)
+    if not isinstance(rule.cost, str) or len(rule.cost) > COST_CHARS_MAX:
+        detail = f"cost {rule.cost!r:.100}: the name of an argument or a header"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
     if not rule.concurrency and not rule.rate:
         raise error_from(
             ErrorCode.INVALID_OPTION, "a limit needs a concurrency or a rate; to stop, pause"
@@ -148,7 +169,7 @@ _kept_decoder = msgspec.json.Decoder(_Kept)
 def encode_rule(rule: Limit, user: str = "") -> bytes:
     """Return a rule as stored, with the user who sets it, if any."""
     return _encoder.encode(
-        _Kept(rule.concurrency, rule.rate, rule.period_ms, rule.burst, set_user=user)
+        _Kept(rule.concurrency, rule.rate, rule.period_ms, rule.burst, rule.cost, set_user=user)
     )
 
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
@@ -14,7 +14,7 @@ from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.interfaces import JobClient, user_of
+from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
@@ -26,7 +26,6 @@ from coord.workers.limits.rule import (
     Limit,
     StoredRule,
     check_rule_name,
-    encode_rule,
     queue_of,
     rule_for,
     rule_names,
@@ -35,7 +34,7 @@ from coord.workers.limits.rule import (
 from coord.workers.limits.usage import bucket_of, room_of
 from coord.workers.reconcile.reconciler import collect
 
-LIMITS_MAX = 200  # per read
+LIMITS_MAX = 160  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
 
 
@@ -53,6 +52,7 @@ class LimitView:
         waiting: the entries of the first of these, in order.
         set_user: the user who set its rule; "" if unknown.
         pattern: the pattern from which it has its rule, such as "tenant.*"; "" if from none.
+        is_paused: whether a job has paused it.
     """
 
     name: str
@@ -64,16 +64,18 @@ class LimitView:
     waiting: tuple[tuple[JobId, KeyValue], ...] = ()
     set_user: str = ""
     pattern: str = ""
+    is_paused: bool = False
 
     @property
     def room(self) -> int | None:
         """How many more jobs it admits now; None for any number."""
-        return room_of(self.rule, self.admitted, self.bucket)
+        return 0 if self.is_paused else room_of(self.rule, self.admitted, self.bucket)
 
     @property
     def rule_text(self) -> str:
         """Its rule in words, with the pattern that it comes from."""
-        return f"{self.rule or 'no rule'}" + (f", from {self.pattern}" if self.pattern else "")
+        text = f"{self.rule or 'no rule'}" + (f", from {self.pattern}" if self.pattern else "")
+        return f"{text}, paused by a job" if self.is_paused else text
 
     @property
     def line(self) -> Line:
@@ -111,17 +113,19 @@ async def read_limits(
                     limit=windows[name],
                     count_only=not windows[name],
                 ),
+                ops.get(places.limit(name) + b"pause/", prefix=True, count_only=True),
             ]
         reply = await client.txn(success=reads)
         answers = iter(reply.replies)
         for name in some:
             rule = _rule(name, next(answers))
-            bucket, admitted, waiting = (_read(next(answers)) for _ in range(3))
+            bucket, admitted, waiting, pauses = (_read(next(answers)) for _ in range(4))
             kvs = list(waiting.kvs)
             if kvs and waiting.more and queue_of(name) is None:
                 waiting_at = places.waiting(name)
                 kvs += await _of_other_queues(client, waiting_at, kvs[-1].key, windows[name])
-            views[name] = _view(places, name, (rule, bucket, admitted, waiting), kvs, now_unix_ms)
+            view = _view(places, name, (rule, bucket, admitted, waiting), kvs, now_unix_ms)
+            views[name] = evolve(view, is_paused=pauses.count > 0)
     return views
 
 
@@ -261,7 +265,7 @@ class LimitStore:
         """
         definition = self._kind.definition(name, rule)
         if not collect(definition):
-            name, value = definition.name, encode_rule(rule, await user_of(self._client))
+            name, value = definition.name, await self._kind.stored(rule)
             is_same = ops.value(self._places.rule(name), "==", value)
             with using_reserve():
                 await self._client.txn([is_same], failure=self._kind.steps(name, value))

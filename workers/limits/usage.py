@@ -8,6 +8,7 @@ high for a moment, but are never too low.
 from collections.abc import Iterable, Iterator, Sequence
 
 from coord.protocol.model import KeyValue
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.limits.bucket import (
     Bucket,
@@ -41,6 +42,11 @@ def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | N
     return min(rooms)
 
 
+def _capacity(rule: Limit) -> int:
+    """Return the most room that a limit can have."""
+    return min(filter(None, (rule.concurrency, rule.rate and rule.burst_max)))
+
+
 def bucket_of(
     stored: StoredRule, kept: Bucket | None, revision: int, now_unix_ms: int
 ) -> Bucket | None:
@@ -71,17 +77,32 @@ class Usage:
         self._pending: dict[str, set[Ticket]] = {}
         """Those of the admitted jobs whose start is yet to be reported."""
         self._buckets: dict[str, tuple[Bucket, int]] = {}
+        self._costs: dict[str, dict[Ticket, int]] = {}
+        """What those of the admitted jobs take that count as more than 1."""
+        self._needs: dict[str, tuple[Ticket, int]] = {}
+        """The job that a limit saves its room for, and how much it needs."""
+        self._last_costs: dict[str, int] = {}
+        self._pauses: dict[str, set[bytes]] = {}
         self._unsaved: set[str] = set()
         """The limits whose stored bucket has another number of pending jobs."""
 
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Note the key of a rule; None if it was removed, and its bucket with it."""
+        self._needs.clear()
+        self._last_costs.clear()
         if kv is None:
             self._rules.pop(name, None)
             self._buckets.pop(name, None)
             self._unsaved.discard(name)
         else:
             self._rules[name] = stored_rule(name, kv)
+
+    def set_pause(self, limit: str, pause: bytes, *, is_set: bool) -> None:
+        """Note that a pause has begun or ended."""
+        pauses = self._pauses.setdefault(limit, set())
+        (pauses.add if is_set else pauses.discard)(pause)
+        if not pauses:
+            del self._pauses[limit]
 
     def set_bucket(self, limit: str, bucket: Bucket, revision: int) -> None:
         """Note a bucket that was stored at a revision."""
@@ -94,8 +115,54 @@ class Usage:
 
     def room(self, limit: str, now_unix_ms: int) -> int | None:
         """Return how many more jobs a limit admits; None for any number."""
+        if limit in self._pauses:
+            return 0
         stored, bucket = self._rate(limit, now_unix_ms)
-        return room_of(stored.rule, len(self._admitted.get(limit, ())), bucket)
+        room = room_of(stored.rule, self._units(limit, self._admitted), bucket)
+        return 0 if room is not None and room < self._need(limit) else room
+
+    # --- costs ---
+
+    def has_cost(self, limit: str) -> bool:
+        """Tell whether a limit counts units, of which a job may take several."""
+        rule = rule_for(limit, self._rules).rule
+        return rule is not None and bool(rule.cost)
+
+    def cost(self, limit: str, job: Job) -> int | None:
+        """Return how many units of a limit a job takes; None if it does not say."""
+        rule = rule_for(limit, self._rules).rule
+        return 1 if rule is None else rule.cost_of(job)
+
+    def fits(self, limit: str, ticket: Ticket, cost: int, room: int) -> bool:
+        """Tell whether a job fits into some room; if not, the limit saves its room for that job.
+
+        A job that costs more than the limit ever has fits when the limit has all its room.
+        """
+        rule = rule_for(limit, self._rules).rule
+        assert rule is not None
+        self._last_costs[limit] = need = min(cost, _capacity(rule))
+        if need <= room:
+            self._needs.pop(limit, None)
+        else:
+            self._needs[limit] = (ticket, need)
+        return need <= room
+
+    def saved_for(self) -> set[Ticket]:
+        """Return the jobs that limits save their room for."""
+        return {ticket for ticket, _ in self._needs.values()}
+
+    def jobs_for(self, limit: str, room: int) -> int:
+        """Return how many jobs are worth reading for some room, by the cost of the last one."""
+        return min(room, room // self._last_costs[limit] + 2) if limit in self._last_costs else room
+
+    def _need(self, limit: str) -> int:
+        return self._needs[limit][1] if limit in self._needs else 0
+
+    def _units(self, limit: str, among: dict[str, set[Ticket]]) -> int:
+        tickets, costs = among.get(limit, ()), self._costs.get(limit, {})
+        return len(tickets) + sum(cost - 1 for ticket, cost in costs.items() if ticket in tickets)
+
+    # --- counting ---
 
     def has_rule(self, limit: str) -> bool:
         """Tell whether a rule applies to a limit."""
@@ -108,6 +175,8 @@ class Usage:
 
     def forbids(self, limit: str, admitted_revision: int) -> bool:
         """Tell whether a rule that was set after a job's admission may not let it start now."""
+        if limit in self._pauses:
+            return True
         stored = rule_for(limit, self._rules)
         if stored.rule is None or stored.revision <= admitted_revision:
             return False
@@ -122,7 +191,7 @@ class Usage:
         else:
             limits = [each for each in self._admitted if each.startswith(name[:-1])]
         own = (each for each in limits if not each.startswith(BUILT_IN_LIMITS))
-        return list(filter(self.has_rule, own))
+        return [each for each in own if self.has_rule(each) or each in self._pauses]
 
     def admitted(self, limits: Iterable[str]) -> Iterator[Ticket]:
         """Yield the jobs that these limits count."""
@@ -150,7 +219,8 @@ class Usage:
         """Tell whether a job may take the slot of another: no token is needed, none is too many."""
         rule = rule_for(limit, self._rules).rule
         count = len(self._admitted.get(limit, ()))
-        return rule is None or (not rule.rate and count <= rule.concurrency)
+        is_free = rule is None or (not (rule.rate or rule.cost) and count <= rule.concurrency)
+        return is_free and limit not in self._pauses
 
     def set_pending(self, limit: str, ticket: Ticket, *, is_pending: bool) -> bool:
         """Note whether an admitted job is yet to start; return whether that makes room."""
@@ -165,13 +235,17 @@ class Usage:
             del self._pending[limit]
         return True
 
-    def occupy(self, limit: str, ticket: Ticket) -> None:
+    def occupy(self, limit: str, ticket: Ticket, cost: int = 1) -> None:
         """Count a job that the store shows as admitted."""
+        if cost > 1:
+            self._costs.setdefault(limit, {})[ticket] = cost
         self._admitted.setdefault(limit, set()).add(ticket)
         self._promised.discard((limit, ticket))
 
-    def promise(self, limit: str, ticket: Ticket) -> None:
+    def promise(self, limit: str, ticket: Ticket, cost: int = 1) -> None:
         """Count a job that is about to be admitted."""
+        if cost > 1:
+            self._costs.setdefault(limit, {})[ticket] = cost
         admitted = self._admitted.setdefault(limit, set())
         if ticket not in admitted:
             admitted.add(ticket)
@@ -187,8 +261,11 @@ class Usage:
         admitted = self._admitted.get(limit, set())
         admitted.discard(ticket)
         self._promised.discard((limit, ticket))
+        if limit in self._costs:
+            self._costs[limit].pop(ticket, None)
         if not admitted:
-            self._admitted.pop(limit, None)
+            for by_limit in (self._admitted, self._costs, self._last_costs):
+                by_limit.pop(limit, None)
 
     def spend(
         self, limit: str, count: int, now_unix_ms: int, metered: Sequence[Ticket] = ()
@@ -197,7 +274,7 @@ class Usage:
 
         Args:
             limit: the name of the limit.
-            count: how many jobs are admitted.
+            count: how many tokens the admitted jobs take.
             now_unix_ms: the current time.
             metered: those of them whose start will be reported.
         """
@@ -207,20 +284,20 @@ class Usage:
             return None
         for ticket in metered:
             self.set_pending(limit, ticket, is_pending=True)
-        pending = len(self._pending.get(limit, ()))
+        pending = self._units(limit, self._pending)
         left = with_pending(stored.rule, taken(stored.rule, bucket, count), pending)
         self.set_bucket(limit, left, stored.revision)
         return left
 
-    def refund(self, limit: str, metered: Ticket | None = None) -> None:
+    def refund(self, limit: str, metered: Ticket | None = None, cost: int = 1) -> None:
         """Return the token of a job that has not started; give its ticket if it was metered."""
         if metered is not None:
             self.set_pending(limit, metered, is_pending=False)
         rule = rule_for(limit, self._rules).rule
         if rule is not None and limit in self._buckets:
             bucket, revision = self._buckets[limit]
-            pending = max(0, bucket.pending - (metered is not None))
-            more = Bucket(bucket.drops + rule.period_ms, bucket.at_unix_ms, pending)
+            pending = max(0, bucket.pending - cost * (metered is not None))
+            more = Bucket(bucket.drops + cost * rule.period_ms, bucket.at_unix_ms, pending)
             self.set_bucket(limit, more, revision)
             self._unsaved.add(limit)
 
@@ -242,6 +319,8 @@ class Usage:
         left, most = tokens(rule, bucket), rule.burst_max - bucket.pending
         if left >= most:
             return None
+        if left < self._need(limit):
+            return tokens_unix_ms(rule, bucket, min(self._need(limit), most))
         # Jobs also wait for the second token, if the first is reserved.
         return tokens_unix_ms(rule, bucket, left + 1 if left <= 1 else most)
 
@@ -263,7 +342,7 @@ class Usage:
         bucket = bucket_of(stored, kept, revision, now_unix_ms)
         if stored.rule is None or bucket is None:
             return stored, None
-        if bucket.pending != (pending := len(self._pending.get(limit, ()))):
+        if bucket.pending != (pending := self._units(limit, self._pending)):
             bucket = with_pending(stored.rule, bucket, pending)
             self._unsaved.add(limit)
         if kept is not None or pending:

@@ -74,7 +74,10 @@ def _health_pages(loop: "_Loop", worker: Worker, store: JobStore) -> dict[str, P
     async def read() -> None:
         await store.client.get(store.places.steward, limit=1)
 
-    live: dict[str, Check] = {"event_loop": lambda: loop.fault_of(turn())}
+    live: dict[str, Check] = {
+        "event_loop": lambda: loop.fault_of(turn()),
+        "children": lambda: worker.fault,
+    }
     ready: dict[str, Check] = {
         **live,
         "connected": lambda: loop.fault_of(read()),

@@ -80,6 +80,8 @@ class InlineChild(ChildProcess):
     def retire(self) -> None:
         """Let the child finish its jobs, and then end."""
         self.retiring = True
+        if self.assigned:  # they may still be cancelled
+            return
         self._channel.close()
         if self._serving is None:
             self._end("")
@@ -106,6 +108,8 @@ class InlineChild(ChildProcess):
     def _on_message(self, message: FromChild) -> None:
         if not self._over.done():
             self._receive(pack(message))
+            if self.retiring:
+                self.retire()
 
 
 class InlineChannel(Channel):

@@ -19,11 +19,13 @@ from typing import Protocol
 import structlog
 
 from coord.old_names.renamed import add_old_names
+from coord.process.usage import resident_bytes
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     Cancel,
     Configure,
     Failed,
+    Finished,
     Interrupt,
     Loaded,
     LogChunk,
@@ -53,6 +55,8 @@ IN_CHILD_MS_MAX = 1_000  # a job that waits in a child has started or is returne
 AHEAD_IN_WORKER_US = 20_000  # of work per slot that waits in the worker
 AHEAD_IN_WORKER_MAX = 512
 LOOKAHEAD = 32  # jobs that may wait for a process while async jobs behind them are claimed
+SHORT_US = 500_000  # the start of a longer job is always recorded first
+LONG_US = 100_000
 _WEIGHT = 0.1
 IN_CHILD = "child"
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
@@ -60,6 +64,7 @@ STUCK_S = 0.05  # from a child that runs one job for so long, the waiting jobs a
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
 LOSSES_MAX = 10_000  # that wait for a child; then the oldest are not told
 REPORT_S = 10.0  # how long a stopping worker waits for a child to tell its hooks
+RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
 _STOPPED = "the worker stopped"
 
 log = structlog.get_logger("workers")
@@ -89,6 +94,14 @@ class RunTimes:
             times_us[held.job.name].append(outcome.took_us)
         for name, each in times_us.items():
             self.record(name, sum(each) / len(each), len(each))
+
+    def is_long(self, name: str) -> bool:
+        """Tell whether a job of this name may keep its slot for longer than others should wait."""
+        return self._by_name_us.get(name, LONG_US) >= LONG_US
+
+    def is_short(self, name: str) -> bool:
+        """Tell whether jobs of this name are known to be short."""
+        return self._by_name_us.get(name, SHORT_US) < SHORT_US
 
     def depth(self, name: str) -> int:
         """Return how many jobs a child may have that runs a job of this name; 1 or more."""
@@ -157,6 +170,9 @@ class ChildPool:
         """Whether a job may find a free slot, but no process."""
         self._has_concurrent_functions = False
         self.app_path = settings.app
+        self.slots = settings.slots
+        self._failed_starts: dict[bool, str] = {}
+        """Why the last child of a kind, concurrent or not, has ended before it was ready."""
         self._settings = settings
         self._timer = timer
         self._pace = pace
@@ -167,6 +183,7 @@ class ChildPool:
         self._launcher = Launcher(settings, self)
         self._processes = settings.process_count
         self._restarts = 0
+        self._starting_indexes: set[int] = set()
         self._is_loaded = asyncio.Event()
         self._is_started = False
         self._not_loaded = ""
@@ -301,13 +318,30 @@ class ChildPool:
     def warnings(self) -> tuple[str, ...]:
         """What is wrong with the children now, for people."""
         blocked = (child.loop_watch.trouble for child in self._children if child.assigned)
-        return tuple(filter(None, (*blocked, self._memory_warning)))
+        return tuple(filter(None, (self.fault, *blocked, self._memory_warning)))
+
+    @property
+    def fault(self) -> str:
+        """Why some jobs cannot run, as no child for them can start; "" if all can."""
+        ready = {child.concurrent for child in list(self._children) if child.is_ready}
+        causes = [cause for kind, cause in self._failed_starts.copy().items() if kind not in ready]
+        return f"it cannot run jobs, because no child process starts: {causes[0]}" if causes else ""
 
     def watch_loops(self) -> None:
         """Find out whether a job blocks its event loop; call this often while jobs run."""
         for child in self._children:
-            if child.concurrent and child.assigned:
+            if child.concurrent and child.assigned and not child.is_paused:
                 child.watch_loop(asyncio.get_running_loop().time())
+        for child in [each for each in self._children if each.doomed]:
+            self._kill_if_due(child)
+
+    def watch_memory(self) -> None:
+        """Kill children with jobs that have outgrown their limit; call this often."""
+        most = self._settings.child_memory_bytes_kill
+        for child in list(self._children) if most else ():
+            if child.assigned and child.pid and (used := resident_bytes(child.pid)) > most:
+                child.is_overgrown = True
+                child.kill(f"its process took {used >> 20} MiB of memory; {most >> 20} are allowed")
 
     def ask_for_stacks(self) -> None:
         """Have every child write the stacks of its threads to standard error."""
@@ -336,6 +370,8 @@ class ChildPool:
             if child.concurrent or len(child.assigned) == len(runs):
                 child.busy_since_s = asyncio.get_running_loop().time()
             child.send(runs)
+            if child.concurrent and self._limit_reached(child):
+                self._retire(child)  # it may never be idle
         return sum(map(len, given.values()))
 
     def cancel(self, held: HeldJob, reason: str) -> None:
@@ -356,6 +392,24 @@ class ChildPool:
         recall = [] if child.concurrent else [Recall()]
         child.send([*recall, Cancel(held.run, reason)])
         self._kill_after_grace(held, f"cancelled: {reason}")
+
+    def pause(self, is_wanted: Callable[[HeldJob], bool]) -> bool:
+        """Pause the children that have wanted jobs; return whether that was possible.
+
+        Jobs that wait in other children are taken back.
+        """
+        for child in self._children:
+            if any(is_wanted(held) for each in child.assigned.values() for held in jobs_of(each)):
+                if not child.pause():
+                    return False
+            elif child.assigned and not child.concurrent:
+                child.send([Recall()])
+        return True
+
+    def resume(self) -> None:
+        """Let paused children go on."""
+        for child in self._children:
+            child.resume()
 
     def announce_stop(self) -> None:
         """Tell running jobs that the worker stops, and take back those that have not started."""
@@ -432,7 +486,16 @@ class ChildPool:
                 child.asked_s = now_s
                 child.send([Recall()])
 
-    def abandon(self, reason: str) -> list[HeldJob]:
+    async def terminate(self, reason: str) -> list[HeldJob]:
+        """Like `abandon`, but programs that the jobs have started first get TERM and some time."""
+        busy = [child for child in self._children if child.assigned]
+        abandoned = self.abandon(reason, ChildProcess.terminate)
+        await asyncio.gather(*(child.over() for child in busy))
+        return abandoned
+
+    def abandon(
+        self, reason: str, end: Callable[[ChildProcess, str], None] | None = None
+    ) -> list[HeldJob]:
         """Kill every child that has jobs and return those jobs, without calls to the owner."""
         abandoned = self.assigned
         self.calls.clear()
@@ -441,7 +504,7 @@ class ChildPool:
                 for held in child.assigned.values():
                     held.stop_clocks()
                 child.assigned.clear()
-                child.kill(reason)
+                (end or type(child).kill)(child, reason)
         return abandoned
 
     def _placed(self, backlog: Iterator[HeldJob]) -> Iterator[tuple[HeldJob, ChildProcess]]:
@@ -546,22 +609,51 @@ class ChildPool:
         self._later(grace_s, held, lambda child: self._kill_for(child, held, cause))
 
     def _later(self, delay_s: float, held: HeldJob, do: Callable[[ChildProcess], None]) -> None:
-        run = held.run
+        """Call `do` if the job still runs after so long, not counting pauses of its child."""
+        run, loop = held.run, asyncio.get_running_loop()
+        since_s = loop.time()
 
         def if_still_running() -> None:
             child = self._child_of(held)
-            if child is not None and held.run == run:
+            if child is None or held.run != run:
+                return
+            if (paused_s := child.paused_since(since_s)) > 0:
+                self._later(max(paused_s, STUCK_S), held, do)
+            else:
                 do(child)
 
-        held.clocks.append(asyncio.get_running_loop().call_later(delay_s, if_still_running))
+        held.clocks.append(loop.call_later(delay_s, if_still_running))
 
     def _kill_for(self, child: ChildProcess, held: HeldJob, cause: str) -> None:
-        """Kill a child because of one job; its other jobs are returned."""
+        """Kill a child because of one job; jobs that run beside it may finish first."""
         if not child.concurrent and child.head is not held:
             return  # it has not been started
-        others = [other for other in child.assigned.values() if other is not held]
-        child.assigned = {held.run: held}
-        child.kill(cause)
+        if held not in child.doomed:
+            child.doomed[held] = cause
+            self._later(RETIRE_S_MAX, held, self._kill_doomed)
+        if not self._kill_if_due(child):
+            log.warning("a job is killed once its neighbours have ended", job=held.id, cause=cause)
+            child.send([Cancel(held.run, cause)])  # which most coroutines heed
+            self._retire(child)
+
+    def _kill_if_due(self, child: ChildProcess) -> bool:
+        """Kill a child for its doomed jobs, unless others make progress in it."""
+        child.doomed = {
+            held: why for held, why in child.doomed.items() if held.run in child.assigned
+        }
+        has_neighbours = child.concurrent and len(child.assigned) > len(child.doomed)
+        is_due = bool(child.doomed) and not (has_neighbours and not child.loop_watch.trouble)
+        if is_due:
+            self._kill_doomed(child)
+        return is_due
+
+    def _kill_doomed(self, child: ChildProcess) -> None:
+        if child.killed_for:
+            return
+        held, cause = next(iter(child.doomed.items()))
+        others = [other for other in child.assigned.values() if other not in child.doomed]
+        child.assigned = {run: each for run, each in child.assigned.items() if each in child.doomed}
+        child.terminate(cause)
         for other in [each for each in others if each.started_unix_ms and not each.may_restart]:
             others.remove(other)
             other.stop_clocks()
@@ -583,6 +675,7 @@ class ChildPool:
         """See ChildOwner. The first child reports which kinds of children are needed."""
         assert child.functions is not None
         first = not self._is_loaded.is_set()
+        self._failed_starts.pop(child.concurrent, None)
         self.functions = child.functions
         self.application = child.application
         if self.application.parameters != self.known.functions:
@@ -610,6 +703,8 @@ class ChildPool:
         now_unix_ms = self._timer.now_unix_ms()
         if not child.concurrent and (head := child.head) is not None:
             self._start_clock(head, now_unix_ms)
+        if child.doomed:
+            answers = [(held, _as_if_killed(child, held, outcome)) for held, outcome in answers]
         outdated: list[HeldJob] = []
         must_retire = self._limit_reached(child) and not child.assigned
         for held, outcome in answers:
@@ -686,20 +781,22 @@ class ChildPool:
             return
         if child.functions is None and child.killed_for != _STOPPED:
             log.error("a child ended before it was ready", cause=cause)
+            self._failed_starts[child.concurrent] = cause
         guilty = jobs if child.concurrent else jobs[:1]
         log_text = last_output(child)
-        is_shared = not child.killed_for and sum(len(jobs_of(each)) for each in guilty) > 1
+        has_crashed = child.is_overgrown or not child.killed_for
+        is_shared = has_crashed and sum(len(jobs_of(each)) for each in guilty) > 1
         for held in guilty:
             held.stop_clocks()
             had_company = is_shared and isinstance(held, HeldCall)
             lost = Failed(
                 held.run,
                 0,
-                cause,
+                child.doomed.get(held, cause),
                 log=log_text,
                 is_lost=True,
                 had_company=had_company,
-                has_crashed=not child.killed_for,
+                has_crashed=has_crashed,
                 is_shared=is_shared,
             )
             self._notify_ended([(held, lost)])
@@ -780,7 +877,13 @@ class ChildPool:
 
     async def _start_child(self, *, concurrent: bool) -> None:
         restarts = self._restarts
-        child = await self._launcher.start(concurrent=concurrent)
+        used = self._starting_indexes | {each.index for each in self._children if not each.retiring}
+        self._starting_indexes.add(index := min(set(range(len(used) + 1)) - used))
+        try:
+            child = await self._launcher.start(concurrent=concurrent, index=index)
+        finally:
+            self._starting_indexes.discard(index)
+        child.index = index
         self._children.append(child)
         if restarts != self._restarts:  # it may have been forked from the old application
             self._retire(child)
@@ -788,6 +891,13 @@ class ChildPool:
     def _notify_capacity(self) -> None:
         if self.owner is not None:
             self.owner.on_capacity()
+
+
+def _as_if_killed(child: ChildProcess, held: HeldJob, outcome: Outcome) -> Outcome:
+    """Return the outcome that counts for a job which may have outlived the time of its kill."""
+    if held not in child.doomed or (held.cancel_reason is not None and type(outcome) is Finished):
+        return outcome
+    return Failed(held.run, outcome.took_us, child.doomed[held], log=outcome.log, is_lost=True)
 
 
 def _task_name(concurrent: bool) -> str:

@@ -5,6 +5,7 @@ running one. If the child dies, that job has failed, with the cause of death as 
 """
 
 import asyncio
+import math
 import os
 import signal
 import sys
@@ -19,9 +20,13 @@ import structlog
 from coord.client.shield import outlasting
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
+from coord.process.groups import is_cleaning_up
 from coord.process.parent_death import Guard
 from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import (
+    PROCESS_INDEX,
+    TERM_CHECK_S,
+    TERM_GRACE_S,
     Configure,
     Failed,
     Frames,
@@ -119,9 +124,16 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.application = Loaded({})
         self.killed_for = ""
         self.not_loaded = ""
+        self.index = 0
+        self.is_overgrown = False
+        """Whether it was killed for its memory, which any of its jobs may have taken."""
+        self.doomed: dict[HeldJob, str] = {}
+        """The jobs for which it is killed once the others have ended, with the causes."""
         self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
+        self._paused_s = (0.0, 0.0)
+        """When its last pause began and ended, on the clock of the event loop."""
         self._owner = owner
         self._echo = echo
         self._frames = Frames()
@@ -142,6 +154,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         concurrent: bool = False,
         memory_bytes_max: int = 0,
         logs_json: bool = False,
+        index: int = 0,
     ) -> "ChildProcess":
         """Start a child; `owner.on_loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
@@ -151,6 +164,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
+            env={**os.environ, PROCESS_INDEX: str(index)},
         )
         if sys.platform != "linux" and protocol.pid is not None:
             # On Linux, the kernel ends the child and its programs with this process.
@@ -211,6 +225,30 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif step is LoopAction.DUMP_STACKS:
             self.ask_for_stacks()
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether it stands still because of `pause`."""
+        return self._paused_s[1] == math.inf
+
+    def pause(self) -> bool:
+        """Stop the child and its programs where they are; False if it has no process."""
+        if self.pid is None:
+            return False
+        self._signal_group(self.pid, signal.SIGSTOP)
+        self._paused_s = asyncio.get_running_loop().time(), math.inf
+        return True
+
+    def resume(self) -> None:
+        """Let it go on after `pause`."""
+        if self.is_paused and self.pid is not None:
+            self._signal_group(self.pid, signal.SIGCONT)
+            self._paused_s = self._paused_s[0], asyncio.get_running_loop().time()
+
+    def paused_since(self, since_s: float) -> float:
+        """Return how much of its last pause was after a time of the event loop's clock."""
+        began_s, ended_s = self._paused_s
+        return min(ended_s, asyncio.get_running_loop().time()) - max(began_s, since_s)
+
     def kill(self, reason: str) -> None:
         """Kill the child and all processes of its process group, such as those its jobs started.
 
@@ -219,15 +257,36 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.retiring = True
         if self.pid is not None and self._transport is not None:
             self.killed_for = self.killed_for or reason
-            self._end_group(self.pid)
+            self._signal_group(self.pid, signal.SIGKILL)
             with suppress(ProcessLookupError):  # it has ended, but its pipes are still open
                 self._transport.kill()
 
-    def _end_group(self, pid: int) -> None:
-        """Kill the processes started by its jobs, whether the child itself is alive or not."""
+    def terminate(self, reason: str) -> None:
+        """Like `kill`, but programs that its jobs have started first get TERM and some time."""
+        if self.killed_for:
+            return
+        if (pid := self.pid) is None or self.is_paused or not is_cleaning_up(pid):
+            self.kill(reason)
+            return
+        self.retiring, self.killed_for, loop = True, reason, asyncio.get_running_loop()
+        with suppress(ProcessLookupError):  # its end would take the whole group along
+            os.kill(pid, signal.SIGSTOP)
+        self._signal_group(pid, signal.SIGTERM)
+        until_s = loop.time() + TERM_GRACE_S
+
+        def check() -> None:
+            if self.pid is not None and loop.time() < until_s and is_cleaning_up(pid):
+                loop.call_later(TERM_CHECK_S, check)
+            else:
+                self.kill(reason)
+
+        check()
+
+    def _signal_group(self, pid: int, number: int) -> None:
+        """Signal the processes started by its jobs, whether the child itself is alive or not."""
         # None is left, or the group does not exist yet; macOS refuses one that has only zombies.
         with suppress(ProcessLookupError, PermissionError):
-            os.killpg(pid, signal.SIGKILL)
+            os.killpg(pid, number)
 
     def ask_for_stacks(self) -> None:
         """Have the child write the stacks of its threads to its standard error."""
@@ -287,7 +346,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def process_exited(self) -> None:
         """See asyncio.SubprocessProtocol. Processes started by its jobs may hold its pipes open."""
         assert self._transport is not None
-        self._end_group(self._transport.get_pid())
+        self._signal_group(self._transport.get_pid(), signal.SIGKILL)
         if self._pause is not None:
             self._pause.end()  # its last answers must be read before the pipes are closed
         asyncio.get_running_loop().call_later(DRAIN_S, self._close_pipes)

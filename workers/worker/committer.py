@@ -171,6 +171,8 @@ class Committer:
 
         `owner.on_settled` is called with the result.
         """
+        if held.job.started_claim:
+            held.drop_record()
         self._entries.append(_Entry(held, verdict))
         self._quiet.clear()
         self.flush_soon()

@@ -6,13 +6,15 @@ that runs there. If that job turns out to be long, they go back to the queue for
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
-from itertools import takewhile
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice, takewhile
 
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.worker.child_pool import ChildPool
+from coord.workers.worker.claim_records import ClaimRecords
 from coord.workers.worker.gatherer import Gatherer
+from coord.workers.worker.held_call import HeldCall, jobs_of
 from coord.workers.worker.held_job import (
     HeldJob,
     Leave,
@@ -20,7 +22,7 @@ from coord.workers.worker.held_job import (
     Verdict,
     before_start,
 )
-from coord.workers.worker.isolation import startable
+from coord.workers.worker.isolation import Suspects
 from coord.workers.worker.job_requests import LogFeeds
 from coord.workers.worker.pipeline_stops import PipelineStops
 
@@ -39,18 +41,26 @@ class Dispatcher:
         gatherer: Gatherer,
         stops: PipelineStops,
         log_feeds: LogFeeds,
+        records: ClaimRecords,
         timer: Timer,
+        is_in_doubt: Callable[[], bool],
         settle: Callable[[HeldJob, Verdict], None],
         on_slots_freed: Callable[[], None],
     ) -> None:
         """Begin with an empty backlog.
 
         Args:
+            is_in_doubt: tells whether the claims may have ended.
             settle: sends the verdict on a job that will not start here.
             on_slots_freed: called when the jobs of a batch begin to share one slot.
         """
         self.backlog: deque[HeldJob] = deque()
         """Oldest first. The jobs of batch functions wait in the gatherer instead."""
+        self.suspects = Suspects(pool.slots)
+        self._at_stake: set[HeldJob] = set()
+        """The last attempts whose starts are recorded and whose verdicts are not."""
+        self._records = records
+        self._is_in_doubt = is_in_doubt
         self._name = worker
         self._pool = pool
         self._gatherer = gatherer
@@ -67,7 +77,10 @@ class Dispatcher:
         """Let jobs wait for a child, or for the rest of their batch."""
         batches, now_s = self._pool.application.batches, asyncio.get_running_loop().time()
         for held in jobs:
-            if held.job.name in batches:
+            if held.job.crashes and held not in self.suspects.released:
+                held.held_s = now_s
+                self.suspects.waiting.append(held)
+            elif held.job.name in batches:
                 self._gatherer.add(held)
             else:
                 held.held_s = now_s
@@ -77,15 +90,48 @@ class Dispatcher:
 
     def remove(self, held: HeldJob) -> bool:
         """Take a job out; return False if it was not waiting."""
-        if held in self.backlog:
-            self.backlog.remove(held)
-            return True
+        for line in (self.backlog, self.suspects.waiting):
+            if held in line:
+                line.remove(held)
+                return True
         return self._gatherer.remove(held)
 
     def return_backlog(self) -> None:
         """Return all jobs of the backlog to their queues."""
-        while self.backlog:
-            self._settle(self.backlog.popleft(), PutBack())
+        for line in (self.backlog, self.suspects.waiting):
+            while line:
+                self._settle(line.popleft(), PutBack())
+
+    def on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
+        """Start the jobs that have waited for their records, if their claims still stand."""
+        now_s = asyncio.get_running_loop().time()
+        for held, stands in results:
+            if not held.needs_record:
+                continue
+            held.needs_record, held.held_s = not stands, now_s
+            if not stands and self.remove(held):
+                self._settle(held, PutBack())
+        for call in self._gatherer.calls:
+            call.held_s = max(
+                call.held_s, *(held.recorded_s and held.held_s for held in call.members)
+            )
+        self.dispatch()
+
+    def forget(self, jobs: Iterable[HeldJob]) -> None:
+        """Note that the verdicts on jobs are stored, which others may have waited for."""
+        if self._at_stake or self.suspects.released:
+            for held in jobs:
+                self._at_stake.discard(held)
+                self.suspects.released.pop(held, None)
+            self.dispatch_soon()
+
+    @property
+    def is_held_back(self) -> bool:
+        """Whether no job but a suspect may start."""
+        suspects = self.suspects
+        if not (suspects.waiting or suspects.released):
+            return False
+        return suspects.holds_others_back(asyncio.get_running_loop().time())
 
     def close(self) -> None:
         """Start no more jobs, because the pool passes to the next session."""
@@ -95,16 +141,21 @@ class Dispatcher:
 
     def dispatch_soon(self) -> None:
         """Give waiting jobs to children at the end of this loop iteration, after all answers."""
-        if not self._is_scheduled and (self.backlog or self._gatherer.calls):
+        waits = self.backlog or self._gatherer.calls or self.suspects.waiting
+        if waits and not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self.dispatch)
 
     def dispatch(self) -> None:
         """Give waiting jobs to the children that have room."""
         self._is_scheduled = False
-        if self._gatherer.calls and not self._is_closed and not self._dispatch_calls():
+        if self._is_closed or self._is_in_doubt():
+            return
+        if self.suspects.waiting:
+            self._release_suspects()
+        if self._gatherer.calls and not self._dispatch_calls():
             return  # a call needs an idle child, which short jobs behind it would never leave it
-        if self.backlog and not self._is_closed:
+        if self.backlog:
             if self._stops.has_checked:
                 # After a pause of this process, their pipelines may have stopped unnoticed.
                 self._return([held for held in self._waiting_too_long() if held.stage is not None])
@@ -124,7 +175,11 @@ class Dispatcher:
         """Give jobs in order while there is room; end those that have expired while they waited."""
         backlog, now_unix_ms = self.backlog, self._timer.now_unix_ms()
 
+        may_go = self.suspects.released.__contains__ if self.is_held_back else None
+
         def may_start(held: HeldJob) -> bool:
+            if held.needs_record or (may_go and not may_go(held)):
+                return False
             return before_start(held, self._name, now_unix_ms) is None
 
         while True:
@@ -133,9 +188,12 @@ class Dispatcher:
             if not backlog or (ending := before_start(backlog[0], self._name, now_unix_ms)) is None:
                 break
             self._settle(backlog.popleft(), ending)
+        if backlog and backlog[0].needs_record:
+            self._record_starts(filter(may_go, backlog))
         if backlog and self._pool.allows_overtaking:
             # The first job cannot starve: a process that becomes free brings its slot along.
-            others = (held for held in backlog if not self._pool.needs_process(held.job))
+            others = [held for held in backlog if not self._pool.needs_process(held.job)]
+            self._record_starts(filter(may_go, others))
             jobs = list(filter(may_start, others))
             given = jobs[: self._pool.give(iter(jobs))]
             for held in given:
@@ -149,13 +207,45 @@ class Dispatcher:
             if (ending := before_start(held, self._name, now_unix_ms)) is not None:
                 self._gatherer.remove(held)  # it has expired while it waited
                 self._settle(held, ending)
-        wanted = list(startable(calls, self._pool.calls, self._pool.functions))
-        count = self._pool.give(iter(wanted))
+        wanted = list(calls)
+        if self.is_held_back:
+            wanted = [call for call in calls if call.members[0] in self.suspects.released]
+        count = self._pool.give(takewhile(_is_recorded, wanted))
+        self._record_starts(wanted[count:])
         for given in wanted[:count]:
             calls.remove(given)
             self._on_given(given.members)
             self._on_slots_freed()  # its jobs now take only one slot
         return count == len(wanted)
+
+    def _release_suspects(self) -> None:
+        """Put the suspects whose turn has come before all other jobs."""
+        now_s = asyncio.get_running_loop().time()
+        for held in reversed(list(self.suspects.release(self._pool.running, now_s))):
+            held.held_s = now_s
+            if held.job.name in self._pool.application.batches:
+                self._gatherer.calls.appendleft(HeldCall.of([held], now_s))
+            else:
+                self.backlog.appendleft(held)
+
+    def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
+        """Record the starts of the first jobs or calls, as far as slots are free for them.
+
+        A record travels together with the verdict on the slot's last job, and never further ahead.
+        """
+        for each in islice(waiting, max(0, self._pool.slots - self._pool.running)):
+            for held in jobs_of(each):
+                if not held.needs_record or held in self._records.pending:
+                    continue
+                if held is each and held.is_last_attempt:
+                    if len(self._at_stake) >= 2 * self._pool.slots:
+                        return
+                    self._at_stake.add(held)
+                is_apart = self.suspects.is_apart(held) and len(jobs_of(each)) == 1
+                self._records.add(held, in_company=not is_apart)
+
+    def _is_being_recorded(self, each: HeldJob) -> bool:
+        return any(held in self._records.pending for held in jobs_of(each))
 
     def _on_given(self, jobs: Sequence[HeldJob]) -> None:
         if self._log_feeds.requests.keys:
@@ -167,19 +257,31 @@ class Dispatcher:
         self._sweep_timer = None
         self._pool.take_back()
         self._pool.watch_loops()
+        self._pool.watch_memory()
         self.dispatch()
         self._return(self._waiting_too_long())
         long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S
-        for held in self._gatherer.take_calls(lambda call: call.held_s < long_ago_s):
+        for held in self._gatherer.take_calls(
+            lambda call: call.held_s < long_ago_s and not self._is_being_recorded(call)
+        ):
             self.put_back(held)
-        if self.backlog or self._gatherer.calls or self._pool.running:
+        if self.suspects.waiting or self.suspects.released:
+            for held in self.suspects.take_overdue(asyncio.get_running_loop().time()):
+                self.put_back(held)
+            self._on_slots_freed()  # a probation may be over
+        if self.backlog or self._gatherer.calls or self.suspects.waiting or self._pool.running:
             self.sweep_later()
 
     def _waiting_too_long(self) -> list[HeldJob]:
         long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S
-        return list(takewhile(lambda held: held.held_s < long_ago_s, self.backlog))
+        old = takewhile(lambda held: held.held_s < long_ago_s, self.backlog)
+        return [held for held in old if held not in self._records.pending]
 
     def _return(self, jobs: Sequence[HeldJob]) -> None:
         for held in jobs:
             self.backlog.remove(held)
             self.put_back(held)
+
+
+def _is_recorded(call: HeldCall) -> bool:
+    return not any(held.needs_record for held in call.members)

@@ -30,6 +30,7 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, 
 from coord.workers.jobs.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.losses import after_losses, count_unstarted
 from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.jobs.transitions import put_back
 from coord.workers.worker.held_job import Claim, HeldJob, claim_of
@@ -155,6 +156,11 @@ class QueueFetcher:
         return bool(self._claimer.holding)
 
     @property
+    def holding(self) -> int:
+        """How many jobs of this queue the worker holds."""
+        return len(self._claimer.holding)
+
+    @property
     def is_at_rest(self) -> bool:
         """Whether no job is held, and the committer has no claim open."""
         return not (self.is_holding or self._under_way or self._is_doubtful)
@@ -166,7 +172,9 @@ class QueueFetcher:
             await self._client.give_back(kv.key, kv.create_revision)
             return
         job_id = JobId(self.queue, kv.key.removeprefix(self._at.held_by(self._worker)).decode())
-        attempt, token = job.tries + kv.claims, kv.create_revision
+        unstarted = await count_unstarted(self._client, self._places, job_id, kv, job)
+        job = after_losses(job, kv.claims - 1, unstarted)
+        attempt, token = job.tries + 1, kv.create_revision
         readmit = job.metered and kv.claims > 1
         move = put_back(self._places, job_id, job, self._worker, token, attempt, readmit=readmit)
         await self._client.txn(move.compare, move.ops)
@@ -388,9 +396,9 @@ class Fetcher:
             queue=queue,
             worker=self._settings.name,
             room=lambda: self._widened(queue, self._free()),
-            offered=self._offered,
+            offered=partial(self._offered, queue),
             known=self._functions,
-            room_for_left=self._room_for_left,
+            room_for_left=lambda: self._capped(queue, self._room_for_left()),
             is_outranked=partial(self._is_outranked, queue),
             on_drained=self._on_drained,
         )
@@ -398,7 +406,10 @@ class Fetcher:
     def _is_outranked(self, queue: str) -> bool:
         own = self._ranks.get(queue, 0)
         earlier = (self._sources[each] for each, rank in self._ranks.items() if rank < own)
-        have_jobs = (source.left.has_released or not source.is_waiting for source in earlier)
+        have_jobs = (
+            (source.left.has_released or not source.is_waiting) and self._capped(source.queue, 1)
+            for source in earlier
+        )
         return not self._settings.fair and any(have_jobs)
 
     def _on_drained(self) -> None:
@@ -503,13 +514,12 @@ class Fetcher:
 
     def release_ops(self, jobs: Iterable[HeldJob]) -> list[TxnOp]:
         """Return operations for the ends of claims: slots that were offered are offered again."""
-        count = self._offered()
         return [
             step
             for queue, some in groupby(jobs, attrgetter("id.queue"))
             if (offers := self._sources[queue].offers).is_in_use
             for held in some
-            for step in offers.settling(claim_of(held.kv), count)
+            for step in offers.settling(claim_of(held.kv), self._offered(queue))
         ]
 
     @property
@@ -532,12 +542,14 @@ class Fetcher:
         active = [
             source
             for queue, source in self._sources.items()
-            if self._may_have_jobs(source) or (queue in also and queue in self._ranks)
+            if (self._may_have_jobs(source) or (queue in also and queue in self._ranks))
+            and self._capped(queue, 1)
         ]
         first = 0
         if not self._settings.fair:
             releasing = (queue for queue in self._ranks if self._sources[queue].left.has_released)
-            queues = (*(source.queue for source in active), *releasing)
+            with_room = (queue for queue in releasing if self._capped(queue, 1))
+            queues = (*(source.queue for source in active), *with_room)
             first = min((self._ranks[queue] for queue in queues), default=0)
             active = [source for source in active if self._ranks[source.queue] == first]
         self._turns[first] += 1
@@ -552,7 +564,26 @@ class Fetcher:
 
     def _widened(self, queue: str, slots: int) -> int:
         """Return how many jobs of a queue to claim for some free slots."""
-        return max(slots, min(CLAIM_MAX, self._for_call(queue))) if slots > 0 else slots
+        wanted = max(slots, min(CLAIM_MAX, self._for_call(queue))) if slots > 0 else slots
+        return self._capped(queue, wanted)
+
+    def _capped(self, queue: str, wanted: int) -> int:
+        """Return how many of the wanted jobs the slots of their queue allow."""
+        if (slots := self._settings.queue_slots.get(queue)) is None:
+            return wanted
+        source = self._sources[queue]
+        return max(0, min(wanted, slots - source.holding - source.under_way))
+
+    def rank(self, job: JobId) -> tuple[int, str]:
+        """Return what sorts jobs in the order in which this worker prefers them."""
+        return 0 if self._settings.fair else self._ranks.get(job.queue, 0), job.item[0]
+
+    def expect(self, queue: str) -> None:
+        """Note that a queue has just got a job, so that later queues do not get its slot."""
+        if queue in self._ranks:
+            self._sources[queue].is_waiting = False
+            if (waiting := self._waits.get(self._sources[queue])) and not waiting.cancelling():
+                waiting.cancel()
 
     def is_drained(self, queue: str) -> bool:
         """Tell whether a queue was empty or closed at its last claim, with no news since."""
@@ -628,9 +659,9 @@ class Fetcher:
             return str(error) or f"no answer for {WITHDRAW_S:g} s"
         return ""
 
-    def _offered(self) -> int:
+    def _offered(self, queue: str) -> int:
         """Return how many slots to offer to one queue: the free ones, divided among all queues."""
-        free = self._free()
+        free = 0 if queue in self._settings.queue_slots else self._free()
         return max(1, free // max(1, len(self._ranks))) if free > 0 else 0
 
     def _handed(self, source: QueueFetcher, kv: KeyValue) -> None:

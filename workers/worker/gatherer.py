@@ -114,6 +114,13 @@ class Gatherer:
             jobs += self.calls.popleft().members
         return jobs
 
+    def start_due(self) -> None:
+        """End the waits that are over, although more jobs may come."""
+        now_unix_ms = self._timer.now_unix_ms()
+        for each in list(self._gatherings.open.values()):
+            if each.has_waited(now_unix_ms) and now_unix_ms - each.opened_unix_ms <= FRESH_MS:
+                self._add_calls([self._gatherings.close(each)])
+
     def recheck(self) -> None:
         """Check again which calls start, because a queue may be drained."""
         if self._gatherings.open:

@@ -19,6 +19,7 @@ from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
+from coord.workers.jobs.losses import after_losses
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 
@@ -28,6 +29,8 @@ NO_JOB = "(no job)"  # name of a dead job whose value was not a job
 Draw = Callable[[], float]
 """Returns a random number from 0 to 1."""
 LOST = "its worker was lost"
+LOST_IN_COMPANY = f"{LOST} with other jobs in it; not counted"
+IN_DOUBT = "it may have run in part or in full"
 INTERRUPTED = "interrupted, because its worker stopped; not counted"
 NOT_RESTARTED = "interrupted, because {}; it is not restartable"
 SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
@@ -62,7 +65,10 @@ class HeldJob:
         stage: the stage of its pipeline, once the worker has read whether that stops.
         flow: what the worker knows about it as a durable function; None for other jobs.
         was_aborted: whether a run under this claim was given up for reasons unrelated to it.
-        lost_before: how many workers it had lost before the steward parked it again.
+        losses: how many attempts it has lost with workers since a worker last wrote it.
+        needs_record: whether its start has yet to be recorded before it may happen.
+        recorded_position, recorded_s: the checkpoint in the last record, and when that was made.
+        rewrites: how many records have raised the version of its claim.
         is_restartable: what its function is declared with; see `App.job`.
         reported_by: the hooks that have reported its failure.
     """
@@ -83,7 +89,11 @@ class HeldJob:
     stage: StageRun | None = None
     flow: Conduct | None = None
     was_aborted: bool = False
-    lost_before: int = 0
+    losses: int = 0
+    needs_record: bool = False
+    recorded_position: str = ""
+    recorded_s: float = 0.0
+    rewrites: int = 0
     is_restartable: bool = True
     reported_by: frozenset[str] = frozenset()
 
@@ -94,6 +104,7 @@ class HeldJob:
         """
         if self.position and self.position != self.job.position:
             self.attempt = 1
+            self.job = msgspec.structs.replace(self.job, crashes=0)
         self.job = msgspec.structs.replace(
             self.job,
             started_unix_ms=self.job.started_unix_ms or self.started_unix_ms,
@@ -116,11 +127,34 @@ class HeldJob:
             job = job.with_run(Attempt(self.attempt, "", worker, started_unix_ms, now_unix_ms, log))
         self.job = job
 
-    def record_losses(self) -> None:
-        """Put the attempts that were lost with their workers into the history of the job."""
-        self.lost_before, self.job = self.job.lost, msgspec.structs.replace(self.job, lost=0)
+    def record_losses(self, unstarted: int = 0) -> None:
+        """Count the attempts that were lost with their workers, and put them into the history.
+
+        Args:
+            unstarted: how many of the lost claims are no attempts.
+        """
+        job = after_losses(self.job, self.kv.claims - 1, unstarted)
+        self.attempt, self.losses = job.tries + 1, min(job.lost, job.tries)
+        is_spared = job.started_in_company and 1 < job.attempts_max == job.tries
         for number in range(self.attempt - self.losses, self.attempt):
-            self.job = self.job.with_run(Attempt(number, LOST))
+            is_uncounted = is_spared and number == job.tries
+            job = job.with_run(Attempt(number, LOST_IN_COMPANY if is_uncounted else LOST))
+        self.attempt -= is_spared
+        self.job = msgspec.structs.replace(
+            job, tries=self.attempt - self.kv.claims, lost=0, started_in_company=False,
+            crashes=job.crashes + self.losses,
+        )  # fmt: skip
+
+    def record_end(self, *, is_crash: bool) -> None:
+        """Note how a run has ended: in a crash that others may have caused, or otherwise."""
+        job = self.job
+        if is_crash or job.crashes or job.was_lost:
+            crashes = job.crashes + 1 if is_crash else 0
+            self.job = msgspec.structs.replace(job, crashes=crashes, was_lost=False)
+
+    def drop_record(self) -> None:
+        """Remove the record of its start, which is valid only under this claim."""
+        self.job = msgspec.structs.replace(self.job, started_claim=0, started_in_company=False)
 
     def stop_clocks(self) -> None:
         """Cancel its time limits, because the attempt is over."""
@@ -134,9 +168,9 @@ class HeldJob:
         return self.kv.create_revision
 
     @property
-    def losses(self) -> int:
-        """How many workers were lost while they held the job, since its last recorded attempt."""
-        return min(self.kv.claims + self.lost_before, self.attempt) - 1
+    def is_last_attempt(self) -> bool:
+        """Whether it is dead if this attempt fails."""
+        return self.attempt >= self.job.attempts_max
 
     @property
     def may_restart(self) -> bool:
@@ -287,7 +321,9 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return dead_letter(held, "this item is not a job", worker, now_unix_ms)
     if held.attempt > job.attempts_max:
         times = "once" if held.losses == 1 else f"{held.losses} times"
-        return dead_letter(held, f"{LOST} {times}", worker, now_unix_ms)
+        ending = _ending(held, State.DEAD, worker, now_unix_ms, f"{LOST} {times}, and {IN_DOUBT}")
+        last = Attempt(held.attempt - 1, ending.cause, worker, 0, now_unix_ms)
+        return End(msgspec.structs.replace(ending, attempt=last.number), last)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
         return dead_letter(
             held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms

@@ -41,12 +41,12 @@ class Launcher:
         if settings.preload and not self._preloads:
             _log_no_preload("forking is safe only on Linux")
 
-    async def start(self, *, concurrent: bool) -> ChildProcess:
+    async def start(self, *, concurrent: bool, index: int = 0) -> ChildProcess:
         """Start a child; `owner.on_loaded` is called once it is ready."""
         if self._preloads:
             child = ChildProcess(self._owner, self._echo, concurrent=concurrent)
             async with self._forking:
-                if await (await self._server()).fork(child):
+                if await (await self._server()).fork(child, index):
                     return child
         return await ChildProcess.start(
             self._owner,
@@ -56,6 +56,7 @@ class Launcher:
             concurrent=concurrent,
             memory_bytes_max=self._settings.child_memory_bytes_hard,
             logs_json=self._settings.logs_json,
+            index=index,
         )
 
     def reload(self) -> None:
@@ -117,7 +118,7 @@ class _ForkServer(asyncio.SubprocessProtocol):
         """Whether it has worked and then ended, so that another one would work too."""
         return self._has_forked and self.over.done()
 
-    async def fork(self, child: ChildProcess) -> bool:
+    async def fork(self, child: ChildProcess, index: int) -> bool:
         """Give a child its process; False if the server has ended. One call at a time."""
         jobs, answers, output = os.pipe(), os.pipe(), os.pipe()
         theirs, outputs = (jobs[0], answers[1], output[1]), (answers[0], output[0])
@@ -131,7 +132,7 @@ class _ForkServer(asyncio.SubprocessProtocol):
             )
             on_failure.callback(stdin.close)
             try:
-                socket.send_fds(self._requests, [b"!"], theirs)
+                socket.send_fds(self._requests, [b"%08d" % index], theirs)
             except OSError:
                 return False
             if (forked := await self._forks.get()) is None:

@@ -18,6 +18,7 @@ from coord.recipes.parts.waits import until_gone, while_kept
 from coord.workers.jobs.features import Feature, all_know, announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.losses import prune_tombstones, tombstone
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
@@ -75,6 +76,7 @@ class Registration:
             SessionLost: the session ended first.
         """
         await self._outlive_old_workers()
+        await prune_tombstones(self._client, self._places)
         try:
             return await self._enter()
         except Unavailable as error:
@@ -103,6 +105,7 @@ class Registration:
             put = ops.put(self._key, ours, lease=self._session.lease)
             functions_key, update = self._functions_update()
             features = announcing(self._places, self._name, self._session.lease)
+            features.append(tombstone(self._places, self._name, self._session.lease))
             ours_already = ops.leased(self._key, "==", self._session.lease)
             with session_ends():
                 reply = await self._client.txn(

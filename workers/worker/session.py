@@ -5,7 +5,7 @@
 
 Jobs pass from part to part in batches, as they were claimed or answered; one job is a batch of one.
 
-Verdicts are sent until the session ends, even after a long outage of the cluster. When the session
+Verdicts are sent until the session ends, even after a long outage; see `outage`. When the session
 is lost, the running jobs are killed, because the cluster has given them to other workers. When the
 worker is told to stop, running jobs may continue for a grace time; after that they are interrupted,
 have some time to clean up, and return to the queue.
@@ -20,7 +20,7 @@ from itertools import groupby
 import structlog
 
 from coord.client.tasks import join
-from coord.errors import CoordError
+from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import TxnOp
@@ -35,16 +35,20 @@ from coord.workers.child_protocol import (
     Outcome,
     ProgressReport,
     Snoozed,
+    Stopped,
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.jobs.losses import count_unstarted, is_unexplained, without_tombstone
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.handover import Handover
+from coord.workers.limits.pauses import pause_limit
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.canceller import Canceller
 from coord.workers.worker.child_pool import ChildPool, RunTimes
+from coord.workers.worker.claim_records import ClaimRecords
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.dispatcher import Dispatcher
 from coord.workers.worker.elections import Elections
@@ -72,6 +76,8 @@ from coord.workers.worker.held_job import (
 )
 from coord.workers.worker.isolation import spared
 from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
+from coord.workers.worker.kept_slots import KeptSlots
+from coord.workers.worker.outage import outlast, sure_for_s
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.runaway_guard import RunawayGuard
@@ -82,6 +88,9 @@ from coord.workers.worker.subscriptions import Subscriptions
 from coord.workers.worker.telemetry import WorkerCounters, count_attempts, group_alike, log_verdicts
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 
+RETRY_S = 0.2
+AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
+SUSPECTS_MAX = 1_000  # that wait without a slot
 STACKS_S = 0.3  # time for the children to write their stacks
 
 log = structlog.get_logger("workers")
@@ -147,13 +156,18 @@ class WorkerSession:
         self._log_feeds = LogFeeds(client, places, settings.name, self._request_log)
         self._unrunnable = UnrunnableJobs(client, places, settings.name, timer)
         self._gatherer = Gatherer(client, places, settings.name, pool, timer, self)
+        self._records = ClaimRecords(client, pool, self._on_recorded)
+        self._is_recording = False
+        """Whether the last job that was claimed needs a record before its start."""
         self._dispatcher = Dispatcher(
             worker=settings.name,
             pool=pool,
             gatherer=self._gatherer,
             stops=self._stops,
             log_feeds=self._log_feeds,
+            records=self._records,
             timer=timer,
+            is_in_doubt=lambda: self.is_in_doubt,
             settle=self._settle,
             on_slots_freed=self._on_slots_freed,
         )
@@ -177,6 +191,9 @@ class WorkerSession:
             for_call=self._capacity_for_call,
             wake=self._committer.flush_soon,
         )
+        self._kept = KeptSlots(client, places, self._fetcher, self._spawn, self._on_slots_freed)
+        self._in_capped: dict[str, set[HeldJob]] = {queue: set() for queue in settings.queue_slots}
+        """The jobs that take the slots of each queue that has its own."""
         self._group: asyncio.TaskGroup | None = None
         self._claiming = True
         self._draw = draw
@@ -197,6 +214,11 @@ class WorkerSession:
     def is_steward(self) -> bool:
         """Whether this worker is the steward."""
         return self._elections.is_steward
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the lease may have ended, because the cluster has not answered for so long."""
+        return sure_for_s(self._session) <= 0
 
     async def run(self, shutdown: Shutdown, registration: Registration) -> None:
         """Work until told to stop; then finish or return the held jobs.
@@ -250,6 +272,9 @@ class WorkerSession:
         yield self._starts.send()
         yield self._runaways.run()
         yield self._gatherer.run()
+        yield self._records.send()
+        yield self._records.scan()
+        yield self._outlast_outages()
         yield self._fail_when_lost()
         yield self._elections.run_for_steward()
         yield self._elections.run_for_waker()
@@ -277,6 +302,11 @@ class WorkerSession:
         await self._session.lost.wait()
         raise SessionLost
 
+    async def _outlast_outages(self) -> None:
+        while True:
+            await outlast(self._session, self._pool, self._name)
+            self.on_capacity()
+
     # --- claiming (called by the committer) ---
 
     def plan_claims(self) -> list[tuple[QueueFetcher, int]]:
@@ -289,14 +319,22 @@ class WorkerSession:
 
     def _capacity(self) -> int:
         """Return how many jobs may be claimed; claims under way are not yet subtracted."""
-        if not self._claiming or not self._pool.is_ready:
+        if not self._claiming or not self._pool.is_ready or self._is_held_back:
             return 0
         ahead = 0 if self._pool.is_stalled else self._run_times.ahead(self._settings.crew.slots)
-        waiting = len(self._dispatcher.backlog)
+        if self._is_recording:
+            ahead = min(ahead, AHEAD_OF_RECORDS * self._settings.crew.slots)
+        free, waiting = self._free_slots - self._kept.count, len(self._dispatcher.backlog)
+        if self._kept.count:
+            ahead = 0
         is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not ahead:
             return 0
-        return self._pool.claimable(self._free_slots + ahead, waiting)
+        return self._pool.claimable(free + ahead, waiting)
+
+    @property
+    def _is_held_back(self) -> bool:
+        return self._dispatcher.is_held_back or self.is_in_doubt
 
     def _capacity_for_call(self, queue: str) -> int:
         """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""
@@ -306,6 +344,18 @@ class WorkerSession:
         """Add the claimed jobs."""
         jobs = self._accept(source.queue, fetched)
         self._canceller.check(jobs, fetched)
+        if lost := [held for held in jobs if held.kv.claims > 1 or held.job.lost]:
+            jobs = self._count_losses(jobs, lost)
+        self._admit(jobs)
+        if self._pool.application.batches:
+            self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
+            self._gatherer.recheck()
+        self._fetcher.update_waits(source)
+        self._dispatcher.dispatch()
+        if self._fetcher.is_active:
+            self._committer.flush_soon()
+
+    def _admit(self, jobs: Sequence[HeldJob]) -> None:
         for is_staged, some in groupby(
             jobs, lambda held: held.job.group != "" and held.job.is_staged
         ):
@@ -314,13 +364,6 @@ class WorkerSession:
                     self._stops.check(held)
             else:
                 self._queue(some)
-        if self._pool.application.batches:
-            self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
-            self._gatherer.recheck()
-        self._fetcher.update_waits(source)
-        self._dispatcher.dispatch()
-        if self._fetcher.is_active:
-            self._committer.flush_soon()
 
     def _accept(self, queue: str, fetched: Fetched) -> list[HeldJob]:
         """Hold the claimed jobs, and return those that are new.
@@ -334,18 +377,46 @@ class WorkerSession:
                 job = decode_job(kv.value) or Job(NO_JOB, {"value": kv.value}, attempts_max=1)
                 held = self._held[claim] = HeldJob(job_id, kv, job, job.tries + kv.claims)
                 jobs.append(held)
-                if kv.claims > 1 or job.lost:
-                    self._record_losses(held)
             if fetched.taken is not None and held.taken is None:
                 held.taken = fetched.taken
                 self._taken += 1
         return jobs
 
-    def _record_losses(self, held: HeldJob) -> None:
-        held.record_losses()
+    def _count_losses(self, jobs: list[HeldJob], lost: list[HeldJob]) -> list[HeldJob]:
+        """Return the jobs that can go on now; the others follow once the store has answered."""
+        unexplained = {held: None for held in lost if is_unexplained(held.kv, held.job)}
+        for held in lost:
+            if held not in unexplained:
+                self._record_losses(held, 0)
+        if unexplained:
+            self._spawn(self._explain_losses(list(unexplained)))
+        return [held for held in jobs if held not in unexplained]
+
+    async def _explain_losses(self, jobs: list[HeldJob]) -> None:
+        for held, count in zip(
+            jobs, await asyncio.gather(*map(self._unstarted, jobs)), strict=True
+        ):
+            self._record_losses(held, count)
+        self._admit(jobs)
+        self._queue_all(())
+        self._on_slots_freed()
+
+    async def _unstarted(self, held: HeldJob) -> int:
+        while True:
+            try:
+                return await count_unstarted(self._client, self._places, held.id, held.kv, held.job)
+            except (Unavailable, MaybeDone) as error:
+                self._log.warning("cluster unavailable", error=str(error))
+                await asyncio.sleep(RETRY_S)
+
+    def _on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
+        self._dispatcher.on_recorded(results)
+
+    def _record_losses(self, held: HeldJob, unstarted: int) -> None:
+        held.record_losses(unstarted)
         if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
             is_fatal = held.attempt > held.job.attempts_max
-            self._pool.report_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
+            self._pool.report_loss(held, held.job.history[-1].number, LOST, is_fatal=is_fatal)
 
     def _queue_all(self, jobs: Sequence[HeldJob]) -> None:
         self._queue(jobs)
@@ -364,7 +435,7 @@ class WorkerSession:
         startable: list[HeldJob] = []
         verdicts: list[tuple[HeldJob, Verdict]] = []
         for (name, *args), alike in groupby(jobs, lambda held: (held.job.name, *held.job.args)):
-            fault = self._pool.known.fault(name, args)
+            fault, is_short = self._pool.known.fault(name, args), self._run_times.is_short(name)
             for held in alike:
                 if (ending := before_start(held, self._name, now_unix_ms)) is not None:
                     verdicts.append((held, ending))
@@ -372,11 +443,36 @@ class WorkerSession:
                     verdicts.append((held, PutBack()))
                 elif fault:
                     self._refuse(held, fault)
+                elif self._in_capped and not self._takes_queue_slot(held):
+                    verdicts.append((held, PutBack()))  # two claims were under way at once
                 else:
+                    job = held.job
+                    if (
+                        not is_short
+                        or held.attempt >= job.attempts_max
+                        or job.was_lost
+                        or job.crashes
+                    ):
+                        held.needs_record = held.needs_record or not job.started_claim
                     startable.append(held)
+        if startable:
+            self._is_recording = startable[-1].needs_record
+            if self._run_times.is_long(startable[-1].job.name):
+                self._on_long_job(startable[-1])
         self._dispatcher.add(startable)
         for held, verdict in verdicts:  # last, because one may stop the pipeline of the others
             self._settle(held, verdict)
+
+    def _on_long_job(self, held: HeldJob) -> None:
+        self._kept.on_long_job(held)
+        if held.job.name not in self._pool.application.batches and self._free_slots <= 0:
+            self._gatherer.start_due()  # before this job takes the last slot
+
+    def _takes_queue_slot(self, held: HeldJob) -> bool:
+        taken = self._in_capped.get(held.id.queue)
+        if taken is not None and len(taken) < self._settings.queue_slots[held.id.queue]:
+            taken.add(held)
+        return taken is None or held in taken
 
     def _refuse(self, held: HeldJob, why: str, refused: Collection[str] = ()) -> None:
         """Decide what happens to a job this worker cannot run, once it is known who else can."""
@@ -393,7 +489,11 @@ class WorkerSession:
         They do not have to wait until this worker is idle, because few workers may be able to run
         them.
         """
-        if self._pool.is_stalled or not (self._claiming and self._pool.is_ready):
+        if (
+            self._pool.is_stalled
+            or self._is_held_back
+            or not (self._claiming and self._pool.is_ready)
+        ):
             return 0
         slots = self._settings.crew.slots
         room = slots + self._run_times.ahead(slots) - self._taken
@@ -405,6 +505,9 @@ class WorkerSession:
     @property
     def _free_slots(self) -> int:
         free = self._settings.crew.slots - len(self._held) + self._settling + self._gatherer.filling
+        if self._dispatcher.is_held_back:
+            return 0
+        free += min(len(self._dispatcher.suspects.waiting), SUSPECTS_MAX)
         for call in self._pool.calls:
             free += len(call.members) - 1
         return free
@@ -468,14 +571,28 @@ class WorkerSession:
             self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
         if held.flow is not None and held.flow.left.cancelled is not None:
             held.cancel_reason = held.flow.left.cancelled
+        is_crash = isinstance(outcome, Failed) and outcome.is_shared
+        if not isinstance(outcome, Stopped):
+            held.record_end(is_crash=is_crash)
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
-        if isinstance(outcome, Failed) and outcome.had_company:
+        if isinstance(outcome, Failed) and is_crash:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
-        self._settle(held, verdict)
+        if isinstance(outcome, Snoozed) and outcome.pause:
+            self._spawn(self._pause_and_settle(held, outcome, verdict))
+        else:
+            self._settle(held, verdict)
         if isinstance(outcome, Failed) and outcome.is_lost:
             is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
             if is_fatal or isinstance(verdict, RetryLater):
                 self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+
+    async def _pause_and_settle(self, held: HeldJob, asked: Snoozed, verdict: Verdict) -> None:
+        """Pause a limit before the verdict frees a slot of it."""
+        try:
+            await pause_limit(self._client, self._places, asked.pause, asked.after_ms)
+        except CoordError as error:
+            self._log.warning("cannot pause a limit", limit=asked.pause, error=str(error))
+        self._settle(held, verdict)
 
     def on_started(self, held: HeldJob) -> None:
         """Report to the steward that a job under a rate has started."""
@@ -521,6 +638,7 @@ class WorkerSession:
         """Drop all that is kept about some jobs of one queue."""
         self._fetcher.on_claim_ended(jobs[0].id.queue, *[held.kv for held in jobs])
         self._starts.discard(jobs)
+        self._dispatcher.forget(jobs)
         for held in jobs:
             self._held.pop(claim_of(held.kv), None)
             self._taken -= held.taken is not None
@@ -543,14 +661,24 @@ class WorkerSession:
     def _settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict; the slot of the job is free from now on."""
         self._settling += 1
+        if self._in_capped:
+            self._in_capped.get(held.id.queue, set()).discard(held)
+        if held.job.limits and held.started_unix_ms and self._claiming:
+            self._kept.on_ended(held)
+        if held in self._records.pending:
+            self._records.after_write(held, partial(self._send_verdict, held, verdict))
+        else:
+            self._send_verdict(held, verdict)
+        if held.stage is not None:
+            self._stops.on_verdict(held, verdict)
+
+    def _send_verdict(self, held: HeldJob, verdict: Verdict) -> None:
         if held.flow is None:
             self._committer.settle(held, verdict)
         else:
             is_done = isinstance(verdict, End) and verdict.ending.state is State.DONE
             then = partial(self._settle_recorded, held, verdict, is_done=is_done)
             self._recorder.after_writes(held, then, is_done=is_done)
-        if held.stage is not None:
-            self._stops.on_verdict(held, verdict)
 
     def _settle_recorded(self, held: HeldJob, verdict: Verdict, *, is_done: bool) -> None:
         """Send the verdict on a durable function, unless the store has refused its records."""
@@ -590,17 +718,21 @@ class WorkerSession:
         await wait_for_jobs(self._all_ended(), shutdown, self._pool, self._settings)
         # Killed jobs return to the queue at once, and so do those that children have returned
         # since.
-        for held in self._pool.abandon("the worker was stopped"):
+        for held in await self._pool.terminate("the worker was stopped"):
             held.record_progress()
             self._settle(held, interrupted(held, self._name, self._timer.now_unix_ms()))
         self._dispatcher.return_backlog()
         await self._fetcher.close()
         with contextlib.suppress(TimeoutError, CoordError):
             async with asyncio.timeout(self._settings.hand_back_s):
+                await self._records.quiet()
                 await self._recorder.quiet()
                 await self._committer.wait_idle()
                 if self._statistics is not None:
                     await self._statistics.write(self._places)
+                if not self._held:
+                    step = without_tombstone(self._places, self._name, self._fetcher.queues)
+                    await self._client.txn(step.compare, step.success)
         for job in sorted(str(held.id) for held in self._held.values()):
             log.warning("not returned; returns when the lease expires", worker=self._name, job=job)
 

@@ -4,7 +4,7 @@ import math
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,7 +14,7 @@ from attrs.validators import and_, ge, le, matches_re
 from coord.aliases import ALIAS, Duration, aliased
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.queue_patterns import check_queue_or_pattern
+from coord.workers.jobs.queue_patterns import best_match, check_queue_or_pattern
 
 _OWN_GROUPS = Path("/proc/self/cgroup")
 _GROUPS = Path("/sys/fs/cgroup")
@@ -103,6 +103,8 @@ class PoolSettings(_PoolSettingsAliases):
             that is not safe, or this is not Linux, a warning says so and each child imports it.
         processes: how many of the slots have a process for functions that run in a child, up to
             1,024. With 0, all have; of more than 1,024 slots, one for each processor.
+        child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
+            killed, and the attempt fails; 0 for never.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -115,6 +117,7 @@ class PoolSettings(_PoolSettingsAliases):
     logs_json: bool = False
     preload: bool = False
     processes: int = field(default=0, validator=and_(ge(0), le(PROCESSES_MAX)))
+    child_memory_bytes_kill: int = field(default=0, validator=ge(0))
 
     @property
     def process_count(self) -> int:
@@ -132,6 +135,14 @@ def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
     least = 0 if getattr(instance, "only_steward", False) else 1
     if not least <= len(set(value)) == len(value) <= QUEUES_MAX:
         raise ValueError(f"1 to {QUEUES_MAX} queues or patterns, each named once")
+
+
+def _queue_slots(instance: "WorkerSettings", attribute: object, value: Mapping[str, int]) -> None:
+    for queue, slots in value.items():
+        if not best_match(instance.queues, check_name("queue", queue)):
+            raise ValueError(f"slots for the queue {queue!r}, which this worker does not serve")
+        if type(slots) is not int or slots < 1:
+            raise ValueError(f"the queue {queue!r} needs at least one slot, not {slots!r}")
 
 
 def _name(instance: object, attribute: object, value: str) -> None:
@@ -174,6 +185,9 @@ class WorkerSettings(_WorkerSettingsAliases):
         cleanup: how long jobs may clean up after the grace time, and after them the hooks of
             their processes; then they are killed.
         only_steward: it needs no queue, and also wakes durable functions without knowing any.
+        stop_at_lease_end: kill running jobs when the lease has not been renewed for `ttl`, rather
+            than when the cluster says that it has ended.
+        queue_slots: how many jobs of a queue it holds at most, by the name of the queue.
     """
 
     name: str = field(validator=_name)
@@ -188,3 +202,5 @@ class WorkerSettings(_WorkerSettingsAliases):
     hand_back_s: float = field(default=2.0, validator=and_(ge(0), le(60)))
     cleanup_s: float = field(default=CLEANUP_S, validator=ge(0))
     only_steward: bool = False
+    stop_at_lease_end: bool = False
+    queue_slots: Mapping[str, int] = field(factory=dict, validator=_queue_slots, hash=False)

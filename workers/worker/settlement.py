@@ -85,10 +85,12 @@ def storable(
             cause = f"the result cannot be kept: {error}"
             verdict = dead_letter(held, cause, worker, now_unix_ms)
     forgetful = msgspec.structs.replace(held.job, history=())
-    as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0, progress=None)
+    as_new = msgspec.structs.replace(
+        forgetful, position="", started_unix_ms=0, progress=None, was_lost=False, crashes=0
+    )
     for job in (_without_logs(held.job), forgetful, as_new):
         lighter = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
-        lighter.was_aborted = held.needs_token
+        lighter.was_aborted, lighter.rewrites = held.needs_token, held.rewrites
         try:
             return _fitting(places, worker, lighter, _without_log(verdict, job), lease, now_unix_ms)
         except Misuse:
@@ -259,7 +261,7 @@ def _waiting(
 
 def _snoozing(places: KeyLayout, worker: str, held: HeldJob, due_unix_ms: int) -> Move:
     """Return the step of a snooze; it fails if anything has come that would wake the job."""
-    job, flow, version = held.job, held.flow, max(held.kv.version, 1)
+    job, flow, version = held.job, held.flow, max(held.kv.version, 1) + held.rewrites
     unwoken: list[Compare] = []
     more: list[TxnOp] = []
     if flow is not None:
@@ -274,7 +276,11 @@ def _snoozing(places: KeyLayout, worker: str, held: HeldJob, due_unix_ms: int) -
 
 
 def _ending(places: KeyLayout, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
-    job = held.job if verdict.attempt is None else held.job.with_attempt(verdict.attempt)
+    job = held.job
+    if verdict.attempt is not None:
+        if held.attempt > job.attempts_max:  # its last attempt is in the history as a loss
+            job = msgspec.structs.replace(job, history=job.history[:-1])
+        job = job.with_attempt(verdict.attempt)
     move = end_held(places, held.id, job, worker, verdict.ending, lease)
     if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
         return Move(move.compare, (*move.ops, stop.notice(PipelineKeys(places), held.id)))

@@ -106,7 +106,13 @@ class Worker:
     @property
     def has_session(self) -> bool:
         """Whether the worker has a session, as far as it knows."""
-        return self._session is not None
+        session = self._session  # read only once, because other threads call this
+        return session is not None and not session.is_in_doubt
+
+    @property
+    def fault(self) -> str:
+        """Why the worker cannot run jobs; "" if it can."""
+        return self._pool.fault
 
     @property
     def is_steward(self) -> bool:
@@ -219,7 +225,8 @@ class Worker:
         settings = self._settings
         try:
             async with contextlib.AsyncExitStack() as stack:
-                making = liveness_session(self._client, settings.ttl_ms)
+                patient = not settings.stop_at_lease_end
+                making = liveness_session(self._client, settings.ttl_ms, patient=patient)
                 session = await self._unless_stopped(stack.enter_async_context(making))
                 if session is not None:
                     await self._work_under(session)

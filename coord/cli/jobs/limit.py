@@ -54,6 +54,12 @@ def limit() -> None:
     help="Jobs that may start together after a quiet period. Default: as many as the rate "
     "allows in 50 ms.",
 )
+@click.option(
+    "--cost",
+    metavar="NAME",
+    default="",
+    help="Count this argument or header of each job, such as its tokens, instead of jobs.",
+)
 @known_option
 @write_out()
 @with_job_store
@@ -65,6 +71,7 @@ async def set_(
     rate: int | None,
     period_ms: int,
     burst: int | None,
+    cost: str,
     only_known: bool,
 ) -> None:
     """Set or replace the limit NAME.
@@ -81,7 +88,7 @@ async def set_(
         coord limit set queue.mail --concurrency 10
         coord limit set provider --rate 100 --per 60 --burst 20
     """
-    rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0)
+    rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0, cost)
     limits = _limits(store)
     name = check_rule_name(name)
     warn_unknown("limit", name, await known_limits(store, name), only_known=only_known)
@@ -196,6 +203,8 @@ def _view_json(view: LimitView) -> dict[str, object]:
         "rate": rule.rate or None if rule else None,
         "period_ms": rule.period_ms if rule and rule.rate else None,
         "burst": rule.burst_max if rule and rule.rate else None,
+        **({"cost": rule.cost} if rule and rule.cost else {}),
+        **({"paused": True} if view.is_paused else {}),
         "admitted": view.admitted,
         "waiting": view.waiting_count,
         "set_user": view.set_user,

@@ -204,6 +204,18 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Replace a child process that uses more memory than this after a job: 300M.",
 )
 @click.option(
+    "--child-memory-kill",
+    type=_Size(),
+    default="0",
+    help="Kill a child process whose resident memory exceeds this while a job runs: 2G.",
+)
+@click.option(
+    "--queue-slots",
+    multiple=True,
+    metavar="QUEUE=N",
+    help="Give a queue at most so many of the slots: video=1. May be repeated.",
+)
+@click.option(
     "--child-memory-hard",
     type=_Size(),
     default="0",
@@ -227,6 +239,11 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     default="console",
     show_default=True,
     help="Plain text or JSON.",
+)
+@click.option(
+    "--stop-at-lease-end",
+    is_flag=True,
+    help="Kill running jobs once the cluster has not answered for --ttl; else they go on.",
 )
 @click.option("--no-steward", is_flag=True, help="Do not run cluster-wide background work.")
 @click.option(
@@ -346,6 +363,7 @@ def _settings(
         cancel_grace_ms=options["cancel_grace_ms"],
         include=tuple(name.strip() for each in include for name in each.split(",")),
         logs_json=options["log_format"] == "json",
+        child_memory_bytes_kill=options["child_memory_kill"],
         preload=options["preload"],
         processes=options["processes"] or 0,
     )
@@ -364,7 +382,18 @@ def _settings(
         places=PLACES_OF_APP if space is None else KeyLayout(key_bytes(space)),
         steward=not no_steward,
         only_steward=only_steward,
+        stop_at_lease_end=options["stop_at_lease_end"],
+        queue_slots=dict(
+            map(_queue_slots, filter(None, ",".join(options["queue_slots"]).split(",")))
+        ),
     )
+
+
+def _queue_slots(typed: str) -> tuple[str, int]:
+    queue, _, slots = (part.strip() for part in typed.partition("="))
+    if not slots.isdecimal():
+        raise click.UsageError(f"--queue-slots {typed}: write a queue and a number, as in video=1")
+    return queue, int(slots)
 
 
 def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[RelayProcess]:

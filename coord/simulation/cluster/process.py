@@ -97,7 +97,15 @@ class Process(LoopProcess):
         """Record that it no longer does."""
         for session in self.sessions:
             if session.lease == lease and session.believed_until_ms is None:
-                session.believed_until_ms = self.believed_ms()
+                session.believed_until_ms = min(self.believed_ms(), self._sure_until_ms(lease))
+
+    def _sure_until_ms(self, lease: int) -> float:
+        """Return when a patient session came into doubt; from then on, nothing relies on it."""
+        for kept in self.client._driver.kept_leases():
+            if kept.lease == lease and kept.is_patient:
+                left_ms = kept.held_until_ms - self.client._now_ms()
+                return self._schedule.now_ms + left_ms / self._pace
+        return float("inf")
 
 
 class _Channel:

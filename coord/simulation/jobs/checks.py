@@ -14,6 +14,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.functions import CHILD
 from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.simulation.jobs.job_rules import Gone, JobRules
+from coord.simulation.jobs.loss_rules import LossRules
 from coord.simulation.jobs.play import Play
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
 from coord.simulation.recipes.hold_checks import Told
@@ -33,6 +34,7 @@ class JobLog:
     def __init__(self, told: Told, play: Play | KeyLayout) -> None:
         places = play if isinstance(play, KeyLayout) else play.places
         self.rules = JobRules(places)
+        self.losses = LossRules(places, can_pause=False)
         self.counts: Counter[str] = Counter()
         self._told = told
         self._places = places
@@ -68,6 +70,7 @@ class JobLog:
         }
         known = len(self.rules.jobs)
         self.rules.feed(events)
+        self.losses.feed(events)
         for job_id in list(self.rules.jobs)[known:]:
             self._check_new(revision, job_id)
         for event, spot in changes:
@@ -259,6 +262,10 @@ def check_jobs(told: Told, play: Play) -> Counter[str]:
         Violation: a rule does not hold.
     """
     log = judged(told, play)
+    starts = Counter(run.id for run in told.journal.deliveries if run.queue == play.space)
+    if wrong := log.losses.judge(log.rules.jobs, starts):
+        raise Violation(wrong[0])
+    log.counts.update(log.losses.counts)
     return Counter({f"{play.name}: {what}": number for what, number in log.counts.items()})
 
 

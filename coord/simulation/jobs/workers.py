@@ -34,6 +34,10 @@ class _Ahead(RunTimes):
         super().__init__()
         self._jobs = jobs
 
+    def is_short(self, name: str) -> bool:
+        """Tell whether jobs count as short, as they do wherever they are claimed ahead."""
+        return self._jobs > 0
+
     def ahead(self, slots: int) -> int:
         """Return how many jobs to claim beyond the slots."""
         return self._jobs

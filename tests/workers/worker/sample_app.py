@@ -52,7 +52,7 @@ def put_off(ctx: Context, folder: str) -> int:
     marker = Path(folder) / "put-off"
     if not marker.exists():
         marker.touch()
-        raise Snooze(5)
+        raise Snooze(after_ms=5)
     return ctx.attempt
 
 

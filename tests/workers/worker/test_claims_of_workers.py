@@ -146,7 +146,8 @@ async def test_a_job_whose_workers_were_lost_too_often_is_dead_and_never_started
             await Claimer(store.client, session, at.ready, at.held_by("gone")).try_claim()
     async with working(store.client, app):
         ending = await store.wait(job)
-    assert (ending.state, ending.cause) == (State.DEAD, "its worker was lost 2 times")
+    assert (ending.state, ending.attempt) == (State.DEAD, 2)
+    assert ending.cause.startswith("its worker was lost 2 times")
 
 
 @in_loop

@@ -88,10 +88,13 @@ def test_a_failure_after_a_request_to_end_is_a_cancellation_but_a_return_is_not(
 def test_a_job_lost_with_too_many_workers_is_dead_before_it_starts() -> None:
     found = held(Job("f", attempts_max=2, tries=1), claims=2)
     found.started_unix_ms = 0
+    found.record_losses()
     verdict = before_start(found, "w", NOW)
     assert verdict is not None
-    assert (verdict.ending.state, verdict.ending.attempt) == (State.DEAD, 3)
-    assert verdict.ending.cause == "its worker was lost once"
+    assert (verdict.ending.state, verdict.ending.attempt) == (State.DEAD, 2)
+    assert (
+        verdict.ending.cause == "its worker was lost once, and it may have run in part or in full"
+    )
 
 
 def test_only_a_job_never_tried_can_be_too_late_to_start() -> None:

@@ -32,6 +32,7 @@ class LimitBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     rate: int = 0
     period_ms: int = 1_000
     burst: int = 0
+    cost: str = ""
 
 
 async def list_queues(request: Request) -> dict[str, Any]:
@@ -78,7 +79,9 @@ async def set_limit(request: Request) -> dict[str, Any]:
     """Set the rule of a limit; it takes effect at once."""
     limits, name = console_of(request).limits, check_rule_name(request.path_params["name"])
     body = await read_body(request, LimitBody)
-    await limits.set(name, Limit(body.concurrency, body.rate, body.period_ms, body.burst))
+    await limits.set(
+        name, Limit(body.concurrency, body.rate, body.period_ms, body.burst, body.cost)
+    )
     return _limit(await limits.show(name))
 
 

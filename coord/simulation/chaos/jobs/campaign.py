@@ -197,6 +197,8 @@ class Campaign:
         counts.update(stops)
         flows, unrecorded = judge_flows(witness.rules.jobs, witness.flows, effects)
         counts.update(flows)
+        wrong += witness.losses.judge(witness.rules.jobs, effects.starts)
+        counts.update(witness.losses.counts)
         kinds = Counter(job.kind.value for job in self._enqueued)
         kinds["unknown"], kinds["refused"] = self._unknown, self._refused
         counts["ticks fired"] = len(self._fired)

@@ -12,7 +12,7 @@ from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.job_rules import Entry
 from coord.workers.jobs.job import JobId, plain_result
 from coord.workers.jobs.states import State
-from coord.workers.worker.held_job import INTERRUPTED, LOST
+from coord.workers.worker.held_job import INTERRUPTED, LOST, LOST_IN_COMPANY
 
 
 @frozen
@@ -33,6 +33,11 @@ class Effects:
     """Attempts that started: their number and time."""
     ended: Mapping[str, list[int]] = field(factory=dict)
     """Attempts that finished."""
+
+    @property
+    def starts(self) -> dict[str, int]:
+        """How often each job has started."""
+        return {job_id: len(each) for job_id, each in self.begun.items()}
 
 
 def read_effects(path: Path) -> Effects:
@@ -76,6 +81,8 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
     name, wrong = str(job.job_id), []
     expected = State.DEAD if job.kind is Kind.HOPELESS else State.DONE
     counts[entry.state.value] += 1
+    if job.kind is Kind.ONCE and entry.state is State.DEAD:
+        return wrong  # in doubt or killed with its process; see `LossRules`
     if entry.state is not expected or len(entry.endings) != 1:
         wrong.append(f"job {name} ({job.kind.value}) is {entry.state.value}: {entry.endings}")
         return wrong
@@ -88,7 +95,7 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
     counts["jobs that came to their end more than once"] += len(ended) > 1
     counts["completions refused or never told"] += sum(each != ending.attempt for each in ended)
     causes = Counter(each.cause for each in ending.history)
-    failed = len(ending.history) - causes[LOST] - causes[INTERRUPTED]
+    failed = len(ending.history) - causes[LOST] - causes[LOST_IN_COMPANY] - causes[INTERRUPTED]
     counts["claims lost with a worker"] += max(0, ending.attempt - 1 - failed)
     counts["attempts interrupted by a deploy"] += causes[INTERRUPTED]
     if expected is State.DONE and ending.attempt not in ended:

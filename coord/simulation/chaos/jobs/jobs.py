@@ -10,6 +10,7 @@ additional argument in the new release.
 import asyncio
 import os
 import signal
+import subprocess
 import time
 from pathlib import Path
 
@@ -58,6 +59,26 @@ def crashing(ctx: Context, number: int) -> int:
     return number
 
 
+@app.job(queue=QUEUE, attempts_max=3, backoff=QUICKLY)
+def poison(ctx: Context, number: int) -> None:
+    """Kill the whole worker, as at the memory limit of a container."""
+    _note("begin", number, ctx)
+    time.sleep(0.1)
+    ancestor = os.getppid()
+    while not _is_worker(ancestor):  # a fork server
+        ancestor = int(_ps("ppid", ancestor))
+    os.kill(ancestor, signal.SIGKILL)
+    signal.pause()
+
+
+def _is_worker(pid: int) -> bool:
+    return "coord.workers.child" not in _ps("command", pid)
+
+
+def _ps(column: str, pid: int) -> str:
+    return subprocess.check_output(["ps", "-ww", "-o", f"{column}=", "-p", str(pid)], text=True)
+
+
 @app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY, result_ttl_ms=600_000)
 def tick(ctx: Context) -> None:
     """The job of the schedule."""
@@ -80,7 +101,7 @@ def grown(ctx: Context, number: int, more: int) -> int:
 old_app = App()
 """The old release."""
 
-for _job in (work, hopeless, crashing, tick):
+for _job in (work, hopeless, crashing, poison, tick):
     old_app.job(_job.function)
 
 

@@ -31,12 +31,13 @@ class Hit(Enum):
     STOP_STEWARD = "stewards stopped past their lease"
     KILL_LEADER = "leader nodes killed"
     STOP_LEADER = "leader nodes stopped"
+    OUTAGE = "outages of all nodes, longer than the leases"
     DEPLOY = "workers replaced by a deploy"
 
 
 _WEIGHTS = {
     Hit.KILL_WORKER: 5, Hit.STOP_WORKER: 3, Hit.KILL_CHILD: 3, Hit.KILL_STEWARD: 2,
-    Hit.STOP_STEWARD: 2, Hit.KILL_LEADER: 2, Hit.STOP_LEADER: 1,
+    Hit.STOP_STEWARD: 2, Hit.KILL_LEADER: 2, Hit.STOP_LEADER: 1, Hit.OUTAGE: 1,
 }  # fmt: skip
 
 
@@ -102,6 +103,8 @@ class Nemesis:
                 member = self._any()
                 if member is not None:
                     name = self._hit_worker(member, stop=hit is Hit.STOP_WORKER)
+            case Hit.OUTAGE:
+                name = await self._stop_all_nodes()
             case Hit.KILL_CHILD:
                 name = self._kill_child()
         if name is not None:
@@ -153,6 +156,19 @@ class Nemesis:
             os.kill(child, signal.SIGKILL)
         assert member is not None
         return member.name
+
+    async def _stop_all_nodes(self) -> str | None:
+        try:
+            names = [member.name for member in (await self._client.status()).members]
+        except CoordError:
+            return None
+        pids = list(filter(None, map(self._cluster.pid, names)))
+        for number, then_s in ((signal.SIGSTOP, 1.5 * self._plan.ttl_s), (signal.SIGCONT, 0)):
+            for pid in pids:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, number)
+            await asyncio.sleep(then_s)
+        return ", ".join(names)
 
     async def _hit_leader(self, *, stop: bool) -> str | None:
         try:

@@ -11,6 +11,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.simulation.jobs.job_rules import JobRules
+from coord.simulation.jobs.loss_rules import LossRules
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.limits.bucket import decode_bucket
@@ -23,6 +24,7 @@ class Witness:
     def __init__(self, places: KeyLayout, paced_limit: str) -> None:
         self.rules = JobRules(places)
         self.flows = FlowRules(places)
+        self.losses = LossRules(places)
         self.stops = StopLog(places)
         self.violations: list[str] = []
         self.returns_s: list[float] = []
@@ -58,6 +60,7 @@ class Witness:
         return time.monotonic() - self._told_s > after_s
 
     def _take(self, events: list[Event], killed_s: Mapping[str, float]) -> None:
+        self.losses.feed(events)
         try:
             self.rules.feed(events)
             self.flows.feed(events)

@@ -32,6 +32,7 @@ class Plan:
         settle_s: maximum time until all jobs have ended after that.
         deploy_every_s: pause between the replacements of two workers in the rolling deploy.
         durable: the share of durable functions among the jobs, from 0 to 1.
+        preload: whether workers fork their children.
     """
 
     seed: int = 1
@@ -44,12 +45,14 @@ class Plan:
     settle_s: float = 120.0
     deploy_every_s: float = 4.7
     durable: float = 0.0
+    preload: bool = False
 
 
 class Kind(Enum):
     """The kinds of jobs."""
 
     PLAIN = "plain"
+    ONCE = "with one attempt"
     DELAYED = "delayed"
     FAILING = "failing"
     HOPELESS = "hopeless"
@@ -63,7 +66,7 @@ class Kind(Enum):
 
 _WEIGHTS = {
     Kind.PLAIN: 60, Kind.DELAYED: 15, Kind.FAILING: 8, Kind.HOPELESS: 3, Kind.CRASHING: 1,
-    Kind.FEW: 3, Kind.PACED: 5, Kind.OLD: 6, Kind.NEW: 6,
+    Kind.FEW: 3, Kind.PACED: 5, Kind.OLD: 6, Kind.NEW: 6, Kind.ONCE: 15,
 }  # fmt: skip
 
 
@@ -102,7 +105,8 @@ def make_call(kind: Kind, number: int, luck: Random) -> Call[Any]:
         case _ if luck.random() < 0.003:
             return jobs.work.call(number, sleep_ms=LONG_MS)
         case _:
-            return jobs.work.call(number, sleep_ms=luck.choice((0, 0, 0, 0, 5, 5, 50, 200)))
+            work = jobs.work.options(max_attempts=1) if kind is Kind.ONCE else jobs.work
+            return work.call(number, sleep_ms=luck.choice((0, 0, 0, 0, 5, 5, 50, 200)))
 
 
 def _of_release(luck: Random, name: str, **args: object) -> Call[Any]:

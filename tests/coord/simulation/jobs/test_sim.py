@@ -8,22 +8,24 @@ import pytest
 from click.testing import CliRunner
 
 import coord.workers.jobs.enqueue
-import coord.workers.worker.committer
 from coord.client import ops
 from coord.errors import MaybeDone
-from coord.protocol.requests import Txn
+from coord.protocol.requests import Column, ForEach, Txn
+from coord.recipes.parts.liveness import liveness_session
 from coord.simulation.jobs.__main__ import main
 from coord.simulation.jobs.campaign import parts_of, run_seed
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.workers.flows import recorder
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.waker import _Waker
+from coord.workers.jobs.bulk_transitions import end_many
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.transitions import Move, end_held
 from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
+from coord.workers.worker import claim_records, committer, session, settlement, worker
 from coord.workers.worker.fetcher import QueueFetcher
 
 _SEEDS = (7, 10)  # quick ones
@@ -76,7 +78,13 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
     def end(*args: Any) -> Move:
         return Move((), end_held(*args).ops)
 
-    monkeypatch.setattr(coord.workers.worker.committer, "end_held", end)
+    def end_rows(*args: Any) -> ForEach:
+        honest = end_many(*args)  # a row is fenced by the key in its first column
+        columns = (Column(b"never/", delete=True), *honest.columns)
+        return ForEach(columns, honest.items, (0,) * len(honest.items))
+
+    monkeypatch.setattr(settlement, "end_held", end)
+    monkeypatch.setattr(committer, "end_many", end_rows)
     assert "job " in _first_failure("jobs", 12, first=12)
 
 
@@ -162,3 +170,27 @@ def test_a_mistake_in_durable_functions_is_noticed(
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
     assert said in _first_failure("durable functions", 30, first=10)
+
+
+async def _none_unstarted(*_: object) -> int:
+    return 0
+
+
+def _impatient(client: Any, ttl_ms: int, *, patient: bool) -> Any:
+    return liveness_session(client, ttl_ms)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "name", "mistake", "said", "seed"),
+    [
+        (session, "count_unstarted", _none_unstarted, "never started", 0),
+        (claim_records, "_encoded", lambda held, job: held.kv.value, "ran again after a loss", 0),
+        (worker, "liveness_session", _impatient, "gave up claims that still stood", 0),
+    ],
+)
+def test_a_mistake_about_lost_workers_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str, seed: int
+) -> None:
+    monkeypatch.setattr(owner, name, mistake)
+    assert said in _first_failure("jobs", 30, first=seed)

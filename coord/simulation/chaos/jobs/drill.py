@@ -1,0 +1,149 @@
+"""`python -m coord.simulation.chaos.jobs.drill`: what kills and outages cost, by cause."""
+
+import asyncio
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import click
+
+from coord import aio
+from coord.recipes.parts.timer import WallTimer
+from coord.simulation.chaos.jobs import jobs
+from coord.simulation.chaos.jobs.campaign import PACED_LIMIT
+from coord.simulation.chaos.jobs.checks import read_effects
+from coord.simulation.chaos.jobs.fleet import Fleet
+from coord.simulation.chaos.jobs.observer import Witness
+from coord.simulation.chaos.jobs.plan import FEW, Plan
+from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.store import JobStore
+from coord.workers.limits.store import LimitStore
+from coord.workers.worker.held_job import LOST
+
+NODE = "n1"
+LOOK_S = 0.05
+STALLED_S = 120.0
+
+
+def _draw(number: int, luck: Random) -> NewJob:
+    """Return a job with 1, 2 or 5 attempts; some are longer, and some are under a limit."""
+    limits = (jobs.LIMIT,) if luck.random() < 0.03 else ()
+    function = jobs.work.options(max_attempts=luck.choice((1, 2, 5, 5)), limits=limits)
+    sleep_ms = 1500 if luck.random() < 0.003 else luck.choice((0, 0, 0, 5, 20))
+    return function.call(number, sleep_ms=sleep_ms).new_job(WallTimer().now_unix_ms())
+
+
+class Drill:
+    """Enqueues a backlog in as many parts as there are faults; each fault strikes amid its part."""
+
+    def __init__(self, plan: Plan, nodes: NodeFleet, fleet: Fleet, outage_s: float) -> None:
+        self.witness = Witness(KeyLayout(), PACED_LIMIT)
+        self._plan = plan
+        self._nodes = nodes
+        self._fleet = fleet
+        self._outage_s = outage_s
+        self._luck = Random(plan.seed)
+
+    async def run(self, count: int, faults: list[str]) -> None:
+        """Run `count` jobs to their end, with the faults "kill", "outage" and "poison"."""
+        self._luck.shuffle(faults)
+        async with aio.connect(self._nodes.client(NODE), timeout=2 * STALLED_S) as client:
+            following = asyncio.create_task(self.witness.follow(client, {}))
+            store = JobStore(client)
+            await LimitStore(client).set(jobs.LIMIT, FEW)
+            for _ in range(self._plan.workers):
+                self._fleet.start()
+            for at, fault in enumerate(faults):
+                first, end = count * at // len(faults), count * (at + 1) // len(faults)
+                await store.enqueue_many([_draw(each, self._luck) for each in range(first, end)])
+                await self._until_ended((first + end) // 2)
+                click.echo(f"{fault} after {(first + end) // 2} jobs", err=True)
+                await self._strike(fault, store)
+            await self._until_ended(count + faults.count("poison"))
+            following.cancel()
+
+    async def _strike(self, fault: str, store: JobStore) -> None:
+        if fault == "poison":
+            await store.enqueue_many([jobs.poison.call(0).new_job(WallTimer().now_unix_ms())])
+        elif fault == "kill":
+            serving = [each for each in self._fleet.members if each.name in self.witness.serving]
+            self._fleet.kill(self._luck.choice(serving or self._fleet.members))
+        else:
+            self._nodes.kill(NODE)
+            await asyncio.sleep(self._outage_s)
+            await asyncio.to_thread(self._nodes.start_again, NODE)
+
+    async def _until_ended(self, count: int) -> None:
+        entries = self.witness.rules.jobs.values()
+        while sum(entry.state in ENDED for entry in entries) < count:
+            if self.witness.is_stalled(STALLED_S):
+                raise click.ClickException(f"nothing has changed for {STALLED_S:g} s")
+            self._fleet.replace_dead()
+            await asyncio.sleep(LOOK_S * (1 + len(entries) / 5000))
+
+    def report(self) -> tuple[Counter[str], list[str]]:
+        """Return the dead and the repeated jobs by cause, and the breaches of rules."""
+        found, losses = self.witness.rules.jobs, self.witness.losses
+        starts = read_effects(self._fleet.effects).starts
+        wrong = [*self.witness.violations, *losses.judge(found, starts)]
+        counts = Counter({"jobs": len(found), "claims lost": losses.lost.total()})
+        for job_id, entry in found.items():
+            ending, started = entry.endings[-1], starts.get(job_id, 0)
+            kind = f"{entry.job.name}, max_attempts={entry.job.attempts_max}"
+            is_dead, is_poison = entry.state is State.DEAD, entry.job.name == "poison"
+            counts["done"] += not is_dead
+            if is_dead:
+                counts[f"dead: {kind}, started {started} times: {ending.cause}"] += 1
+            elif started > 1:
+                counts[f"repeated: {kind}: {LOST if losses.lost[job_id] else 'no cause'}"] += 1
+            may_be_dead = is_poison or (entry.job.attempts_max == 1 and losses.lost[job_id] > 0)
+            if (is_dead and not may_be_dead) or (
+                not is_poison and started > 1 + losses.lost[job_id]
+            ):
+                wrong.append(f"{job_id} has started {started} times, and ended so: {ending}")
+        return counts, wrong
+
+
+@click.command()
+@click.option("--jobs", "count", type=click.IntRange(100), default=20_000, show_default=True)
+@click.option("--kills", type=click.IntRange(0), default=30, show_default=True)
+@click.option("--outages", type=click.IntRange(0), default=3, show_default=True)
+@click.option("--outage", type=click.FloatRange(0, 100), default=30.0, show_default=True)
+@click.option("--ttl", type=click.FloatRange(0.5, 60), default=5.0, show_default=True)
+@click.option("--seed", type=int, default=1, show_default=True)
+def main(count: int, kills: int, outages: int, outage: float, ttl: float, seed: int) -> None:
+    """Run jobs on three workers of four slots, amid kills, outages and one poisonous job.
+
+    An outage kills the only member for --outage seconds. The exit code is 1 if a job is dead or
+    repeated without a lost claim, or if a healthy job with several attempts is dead.
+    """
+    plan = Plan(seed, workers=3, ttl_s=ttl, preload=True)
+    with (
+        tempfile.TemporaryDirectory(prefix="coord-drill-") as name,
+        started_fleet(Path(name), NODE) as nodes,
+    ):
+        fleet = Fleet(plan, nodes.client(NODE), Path(name))
+        drill = Drill(plan, nodes, fleet, outage)
+        try:
+            asyncio.run(drill.run(count, ["kill"] * kills + ["outage"] * outages + ["poison"]))
+        finally:
+            fleet.end()
+        counts, wrong = drill.report()
+        log = fleet.log.read_text(errors="replace")
+        counts["leases confirmed after an outage"] = log.count("lease confirmed")
+        counts["sessions lost by living workers"] = log.count("session lost")
+        counts["tracebacks of workers"] = log.count("Traceback")
+    for what, number in sorted(counts.items()):
+        click.echo(f"{number:7} {what}")
+    for line in wrong[:20]:
+        click.echo(f"VIOLATION: {line}", err=True)
+    sys.exit(1 if wrong else 0)
+
+
+if __name__ == "__main__":
+    main()

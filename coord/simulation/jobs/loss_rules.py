@@ -1,0 +1,106 @@
+"""What a lost worker or an outage may cost, judged from the log and the starts that really were.
+
+1. A lost claim counts as an attempt only if its worker had announced the start. A lost worker
+   leaves at most two announced last attempts for each slot without a verdict.
+2. A job with one attempt does not run again after a lost claim under which it had begun.
+3. A worker that goes on never gives up claims that the cluster still has.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+
+from coord.protocol.model import Cause, Event, EventKind
+from coord.simulation.jobs.job_keys import Kind, spot_of
+from coord.simulation.jobs.job_rules import Entry
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.states import State
+from coord.workers.worker.held_job import LOST
+from coord.workers.worker_registry import WorkerEntry, read_entry
+
+
+class LossRules:
+    """The rules described in the module; `feed` takes whole revisions, from the first."""
+
+    def __init__(self, places: KeyLayout, *, can_pause: bool = True) -> None:
+        """Without `can_pause`, workers have no processes, and give up for jobs under limits."""
+        self.counts: Counter[str] = Counter()
+        self.lost: Counter[JobId] = Counter()
+        """How many claims each job has lost."""
+        self._places = places
+        self._can_pause = can_pause
+        self._has_limits = False
+        self._wrong: list[str] = []
+        self._claims: Counter[JobId] = Counter()
+        self._announced: dict[JobId, bool] = {}
+        """The held jobs whose start was announced, with whether it is their last attempt."""
+        self._lost_announced: Counter[JobId] = Counter()
+        self._workers: dict[bytes, WorkerEntry] = {}
+        self._given_up: dict[tuple[str, int, int], list[JobId]] = {}
+
+    def feed(self, events: Iterable[Event]) -> None:
+        """Take the events of one revision."""
+        lost: defaultdict[str, dict[JobId, bool]] = defaultdict(dict)
+        ended: list[tuple[WorkerEntry, Cause]] = []
+        for event in events:
+            if event.kv.key.startswith(self._places.workers):
+                ended += self._on_registry(event)
+            elif (spot := spot_of(self._places, event.kv.key)) and spot.kind is Kind.HELD:
+                if event.kind is EventKind.PUT:
+                    self._on_held(spot.job, event)
+                    continue
+                was_announced = spot.job in self._announced
+                is_last = self._announced.pop(spot.job, False)
+                if event.cause is Cause.GIVEN_BACK:
+                    lost[spot.of][spot.job] = is_last
+                    self.lost[spot.job] += 1
+                    self._lost_announced[spot.job] += was_announced
+                    self.counts["claims lost without an announced start"] += not was_announced
+        for worker, cause in ended:
+            jobs = lost[worker.name]
+            if sum(jobs.values()) > 2 * worker.slots:
+                self._wrong.append(f"{worker.name} leaves too many last attempts in doubt: {jobs}")
+            if jobs and cause is Cause.REVOKED:
+                self._given_up[_life(worker)] = list(jobs)
+
+    def judge(self, jobs: Mapping[JobId, Entry], starts: Mapping[str, int]) -> list[str]:
+        """Return the breaches, given how often each job has really started."""
+        wrong = list(self._wrong)
+        for job_id, entry in jobs.items():
+            if not (self.lost[job_id] and entry.endings):
+                continue
+            ending, started = entry.endings[-1], starts.get(job_id, 0)
+            counted = sum(each.cause.startswith(LOST) for each in ending.history)
+            if counted > self._lost_announced[job_id]:
+                wrong.append(f"{job_id} has lost an attempt that was never started: {ending}")
+            is_dead = ending.state is State.DEAD and ending.cause.startswith(LOST)
+            self.counts["dead in doubt"] += is_dead
+            self.counts["dead in doubt, and never begun"] += is_dead and not started
+            may_start = self._claims[job_id] - self.lost[job_id]
+            is_single = entry.job.attempts_max == 1 and not entry.job.is_durable
+            if is_single and ending.state is State.DONE and started > may_start + entry.replays:
+                wrong.append(f"{job_id} has one attempt, and ran again after a loss: {ending}")
+        return wrong
+
+    def _on_held(self, job_id: JobId, event: Event) -> None:
+        job = decode_job(event.kv.value)
+        self._claims[job_id] += event.kv.version == 1
+        self._has_limits |= bool(job and job.limits)
+        if job is not None and job.started_claim == event.kv.claims:
+            self._announced[job_id] = job.tries + event.kv.claims >= job.attempts_max
+
+    def _on_registry(self, event: Event) -> list[tuple[WorkerEntry, Cause]]:
+        """Return the worker that an event ends, if any."""
+        if event.kind is not EventKind.PUT:
+            worker = self._workers.pop(event.kv.key, None)
+            return [(worker, event.cause)] if worker else []
+        if (worker := read_entry(event.kv.value)) is not None:
+            self._workers[event.kv.key] = worker
+            jobs = self._given_up.pop(_life(worker), None)
+            if jobs and (self._can_pause or not self._has_limits):
+                self._wrong.append(f"{worker.name} gave up claims that still stood: {jobs}")
+        return []
+
+
+def _life(worker: WorkerEntry) -> tuple[str, int, int]:
+    return worker.name, worker.pid, worker.started_unix_ms

@@ -1,0 +1,48 @@
+"""Limits that count a cost of each job, such as tokens or memory."""
+
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
+from coord.testing.local import in_loop, settle
+from coord.workers import Job, JobId, Limit, LimitStore
+from coord.workers.limits.chore import AdmissionChore
+
+
+async def _world(rule: Limit, *costs: object) -> tuple[JobWorld, list[str]]:
+    world = JobWorld()
+    await LimitStore(world.client, world.places, world.timer).set("gpu", rule)
+    jobs: list[JobId] = [await world.enqueue(Job("f", {"n": n}, limits=("gpu",))) for n in costs]
+    return world, [job.item for job in jobs]
+
+
+async def _end_one(world: JobWorld) -> None:
+    held = await world.claim()
+    assert held is not None
+    await world.end(held)
+    await settle(200)
+
+
+@in_loop
+async def test_costs_never_exceed_a_concurrency_also_under_a_new_steward() -> None:
+    world, items = await _world(Limit(concurrency=10, cost="n"), 4, 4.5, 6, 1, 99, None)
+    for _ in range(2):
+        async with at_work(world, AdmissionChore):
+            await settle(200)
+            assert await world.items(world.q.ready) == items[:2]  # the cheap one does not overtake
+    async with at_work(world, AdmissionChore):
+        for ready in (items[1:2], items[2:4], items[3:4], items[4:5], items[5:]):
+            await _end_one(world)
+            assert await world.items(world.q.ready) == ready
+
+
+@in_loop
+async def test_costs_take_tokens_of_a_rate() -> None:
+    world, items = await _world(Limit(rate=100, burst=100, cost="n"), 60, 60, 300, 10)
+    async with at_work(world, AdmissionChore):
+        for item, wait_ms in zip(items, (0, 200, 1_000, 2_100), strict=True):
+            if wait_ms:
+                await world.advance(wait_ms - 20)
+                await settle(200)
+                assert await world.items(world.q.ready) == []
+                await world.advance(20)
+            await settle(200)
+            assert await world.items(world.q.ready) == [item]
+            await _end_one(world)

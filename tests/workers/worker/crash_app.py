@@ -1,0 +1,87 @@
+"""Jobs for the tests of crashes, outages and neighbours."""
+
+import asyncio
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from coord.workers import App, Context, process_index
+
+app = App()
+
+
+def _note(log: str, text: object) -> None:
+    with Path(log).open("a") as file:
+        print(text, file=file)
+
+
+@app.job
+def beat(ctx: Context, log: str, until: str) -> str:
+    ctx.progress(0, 0, "beating")
+    _note(log, os.getpid())
+    while not Path(until).exists():
+        time.sleep(0.02)
+    return "done"
+
+
+@app.job
+def lazy() -> list[str | None]:
+    os.environ["SET_BY_JOB"] = os.environ.get("SET_BY_JOB", "") + "x"
+    import crash_settings  # type: ignore[import-not-found]  # noqa: F401
+
+    return [os.environ.get("SET_BY_IMPORT"), os.environ["SET_BY_JOB"]]
+
+
+@app.job
+def talk() -> int:
+    sys.stdout.write("before\n")
+    subprocess.run("echo out; echo err >&2", shell=True, check=True)
+    code = os.system("echo system; exit 3")
+    sys.stdout.write("after\n")
+    return os.waitstatus_to_exitcode(code)
+
+
+@app.job
+async def talk_async(word: str) -> None:
+    await (await asyncio.create_subprocess_exec("echo", word)).wait()
+
+
+@app.job
+def supervise(ctx: Context, log: str) -> None:
+    script = f"trap 'echo cleaned > {log}; exit' TERM; echo ready; while :; do sleep 0.05; done"
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as program:
+        assert program.stdout
+        program.stdout.readline()
+        ctx.progress(0, 0, "supervising")
+
+
+@app.job(run_in="thread")
+def block(ctx: Context) -> None:
+    ctx.progress(0, 0, "blocking")
+    time.sleep(100)
+
+
+@app.job
+async def neighbour(ctx: Context, log: str, until: str) -> None:
+    ctx.progress(0, 0, "waiting")
+    _note(log, "started")
+    while not os.path.exists(until):  # noqa: ASYNC110, ASYNC240
+        await asyncio.sleep(0.02)
+
+
+@app.job
+async def pid() -> int:
+    return os.getpid()
+
+
+@app.job
+def index() -> int:
+    return process_index()
+
+
+@app.job
+def grow() -> None:
+    ballast = b"x" * (200 << 20)
+    time.sleep(100 + len(ballast) * 0)

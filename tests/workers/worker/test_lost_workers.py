@@ -1,0 +1,253 @@
+"""An attempt is a start, blame needs evidence, and checkpoints outlive their worker."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import LeaseRevoke
+from coord.recipes.parts.claims import Claimer
+from coord.recipes.parts.timer import WallTimer
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
+from coord.workers.jobs import losses
+from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.transitions import revoke
+from coord.workers.testing.inline_children import InlineChildPool
+from coord.workers.testing.kit_functions import KitFunctions
+from coord.workers.worker import claim_records
+from coord.workers.worker.child_pool import RunTimes
+from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.isolation import PROBATION_S, Suspects
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
+from coord.workers.worker.worker import Worker
+
+
+class _Short(RunTimes):
+    def is_short(self, name: str) -> bool:
+        return True
+
+    def ahead(self, slots: int) -> int:
+        return 50
+
+
+class Shop:
+    """Its jobs note their starts, and wait until `go` is set."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self.app, self.go, self.cluster = App(), asyncio.Event(), cluster
+        self.starts: asyncio.Queue[tuple[str, int, object]] = asyncio.Queue()
+        self.store = JobStore(cluster.client())
+
+        @self.app.job
+        async def work(ctx: Context, name: str) -> None:
+            self.starts.put_nowait((name, ctx.attempt, ctx.position))
+            if name == "export":
+                ctx.checkpoint(900)
+            if name == "refused" and not ctx.job.snoozes:
+                raise Snooze(after=3600, pause="api")
+            await self.go.wait()
+
+    async def enqueue(self, name: str, queue: str = "default", **options: Any) -> JobId:
+        return await self.store.enqueue(queue, Job("work", {"name": name}, **options))
+
+    async def started(self) -> list[tuple[str, int, object]]:
+        await settle(400)
+        return [self.starts.get_nowait() for _ in range(self.starts.qsize())]
+
+    @asynccontextmanager
+    async def doomed(self, slots: int, *, short: bool = False, **more: Any) -> AsyncIterator[None]:
+        """Run a worker whose lease ends, without a last word, at the end of the block."""
+        crew, timer = PoolSettings("inline:app", slots), WallTimer()
+        pool = InlineChildPool(crew, timer, KitFunctions(self.app, timer), None)
+        worker = Worker(self.cluster.client(), WorkerSettings("w", crew, **more), timer, crew=pool)
+        worker._pace = _Short() if short else worker._pace
+        running = asyncio.create_task(worker.run())
+        try:
+            async with asyncio.timeout(60):
+                yield
+        finally:
+            for session in self.cluster.sessions:
+                self.cluster.write(LeaseRevoke(session.lease))
+            running.cancel()
+            with suppress(asyncio.CancelledError):
+                await running
+
+    async def lose(self, *, with_tombstone: bool) -> None:
+        """Claim the first job as a worker that is lost before it starts it."""
+        client, places = self.store.client, self.store.places
+        async with client.session() as session:
+            if with_tombstone:
+                await client.txn(success=[losses.tombstone(places, "gone", session.lease)])
+            at = places.queue("default")
+            await Claimer(client, session, at.ready, at.held_by("gone")).try_claim()
+
+
+@in_loop
+async def test_only_the_jobs_that_had_begun_are_dead_in_doubt(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    jobs = [await shop.enqueue(str(number), attempts_max=1) for number in range(20)]
+    async with shop.doomed(2, short=True):
+        assert len(await shop.started()) == 2
+        held = await shop.store.client.get(shop.store.places.queue("default").held, prefix=True)
+        assert held.count > 2
+    shop.go.set()
+    async with shop.doomed(2):
+        endings = [await shop.store.wait(job) for job in jobs]
+    assert [each.state for each in endings] == [State.DEAD] * 2 + [State.DONE] * 18
+    assert {each.attempt for each in endings} == {1}
+    assert "may have run" in endings[0].cause
+    assert len(await shop.started()) == 18
+
+
+@pytest.mark.parametrize(
+    ("tombstones", "is_parked", "attempt"),
+    [([True] * 3, False, 1), ([False], False, 2), ([False, True], False, 2), ([True], True, 1)],
+)
+@in_loop
+async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_start(
+    cluster: LocalCluster, tombstones: list[bool], is_parked: bool, attempt: int
+) -> None:
+    shop = Shop(cluster)
+    job, client, places = await shop.enqueue("a"), shop.store.client, shop.store.places
+    for each in tombstones:
+        await shop.lose(with_tombstone=each)
+    if is_parked:
+        (kv,) = (await client.get(places.queue("default").ready, prefix=True)).kvs
+        move = revoke(places, job, kv, decode_job(kv.value), ("db",))
+        await client.txn(move.compare, move.ops)
+    shop.go.set()
+    async with shop.doomed(1):
+        ending = await shop.store.wait(job)
+    assert (ending.attempt, len(ending.history)) == (attempt, attempt - 1)
+
+
+@in_loop
+async def test_only_the_newest_tombstones_stay(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(losses, "TOMBSTONES_MAX", 2)
+    shop = Shop(cluster)
+    for _ in range(5):
+        await shop.lose(with_tombstone=True)
+    client, places = shop.store.client, shop.store.places
+    before = (await client.get(places.tombstones, prefix=True)).kvs
+    await losses.prune_tombstones(client, places)
+    assert (await client.get(places.tombstones, prefix=True)).kvs == before[-2:]
+
+
+@in_loop
+async def test_jobs_that_were_lost_together_run_apart(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    poison, *healthy = [await shop.enqueue(name, attempts_max=2) for name in "pabc"]
+    async with shop.doomed(4):
+        assert len(await shop.started()) == 4
+    async with shop.doomed(4):
+        assert await shop.started() == [("p", 2, None)]
+        await shop.enqueue("new")
+        assert await shop.started() == [("new", 1, None)]  # those that wait take no slot
+    shop.go.set()
+    async with shop.doomed(4):
+        assert (await shop.store.wait(poison)).state is State.DEAD
+        assert {(await shop.store.wait(job)).state for job in healthy} == {State.DONE}
+
+
+@in_loop
+async def test_a_last_attempt_that_is_lost_in_company_is_repeated(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    job = await shop.enqueue("a", attempts_max=3, tries=2)
+    for _ in range(2):
+        async with shop.doomed(4):
+            assert await shop.started() == [("a", 3, None)]
+    async with shop.doomed(4):
+        ending = await shop.store.wait(job)
+    assert (ending.state, ending.attempt) == (State.DEAD, 3)
+
+
+@pytest.mark.parametrize(("crashes", "first", "later"), [(1, 8, 8), (2, 1, 0)])
+def test_a_wide_worker_narrows_its_suspects_with_each_crash(
+    crashes: int, first: int, later: int
+) -> None:
+    suspects, kv = Suspects(64), KeyValue(b"k", b"", 1, 1, 1, 1, 1)
+    suspects.waiting += (
+        HeldJob(JobId("q", "1"), kv, Job("f", crashes=crashes), 2) for _ in range(40)
+    )
+    assert len(list(suspects.release(0, 0.0))) == first
+    assert suspects.holds_others_back(1.0) is (crashes == 2)
+    assert len(list(suspects.release(0, PROBATION_S))) == later
+
+
+@in_loop
+async def test_a_checkpoint_and_the_start_of_a_long_job_outlive_the_worker(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(claim_records, "SCAN_S", 0.01)
+    shop = Shop(cluster)
+    await shop.enqueue("export")
+    held = shop.store.places.queue("default").held
+    async with shop.store.client.watch(held, prefix=True) as watch, shop.doomed(1, short=True):
+        async for batch in watch:
+            if any(b'"position"' in event.kv.value for event in batch.events):
+                break
+    async with shop.doomed(1):
+        assert await shop.started() == [("export", 1, None), ("export", 2, 900)]
+
+
+@in_loop
+async def test_a_queue_takes_only_its_own_slots(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    jobs = [await shop.enqueue(queue, queue) for queue in ("heavy", "light") for _ in range(5)]
+    async with shop.doomed(4, queues=("heavy", "light"), queue_slots={"heavy": 1}):
+        assert sorted(name for name, _, _ in await shop.started()) == ["heavy", *["light"] * 3]
+        shop.go.set()
+        assert {(await shop.store.wait(job)).state for job in jobs} == {State.DONE}
+
+
+@in_loop
+async def test_a_slot_is_kept_for_the_successor_of_an_urgent_job(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    await LimitStore(shop.store.client).set("one", Limit(concurrency=1))
+    bulk = [await shop.enqueue("bulk", "bulk") for _ in range(5)]
+    async with shop.doomed(1, queues=("urgent", "bulk")):
+        await shop.started()
+        for _ in range(4):
+            await shop.enqueue("urgent", "urgent", limits=("one",))
+        await settle(400)
+        shop.go.set()
+        await shop.store.wait(bulk[-1])
+        assert [name for name, _, _ in await shop.started()] == ["urgent"] * 4 + ["bulk"] * 4
+
+
+@in_loop
+async def test_a_job_pauses_its_limit(cluster: LocalCluster) -> None:
+    shop, limits = Shop(cluster), LimitStore(cluster.client())
+    await limits.set("api", Limit(concurrency=1))
+    for name in ("refused", "next"):
+        await shop.enqueue(name, limits=("api",))
+    async with shop.doomed(2):
+        assert await shop.started() == [("refused", 1, None)]
+        assert (await limits.show("api")).is_paused
+        cluster.advance(by=3601)
+        assert await shop.started() == [("next", 1, None)]
+
+
+@in_loop
+async def test_the_stored_forms_are_those_of_the_golden_file(cluster: LocalCluster) -> None:
+    golden = json.loads((Path(__file__).parents[2] / "golden/losses-1.json").read_text())
+    job = Job(
+        "f", tries=-1, started_claim=2, started_in_company=True, lost_at=(7,), was_lost=True,
+        crashes=1, costs={"gpu": 8},
+    )  # fmt: skip
+    for name, value in (("job", job), ("limit", Limit(concurrency=24, cost="gigabytes"))):
+        assert msgspec.json.decode(golden[name], type=type(value)) == value
+        assert msgspec.json.encode(value).decode() == golden[name]
+    shop = Shop(cluster)
+    await shop.lose(with_tombstone=True)
+    (kv,) = (await shop.store.client.get(shop.store.places.features, prefix=True)).kvs
+    assert kv.key.decode().startswith(golden["tombstone"])
