@@ -270,13 +270,6 @@ bench-scale: $(VENV)/.stamp ## measure puts for several sizes of store and clust
 bench-growth: $(VENV)/.stamp ## measure how long large operations delay others as the store grows
 	$(BIN)/python -m benchmarks.growth
 
-bench-steady: $(VENV)/.stamp ## measure memory and disk use during ten minutes of large writes to ten keys
-	$(BIN)/python -m benchmarks.steady_writes
-
-bench-profile: $(VENV)/.stamp ## measure the stages of a put in leader, follower and client
-	for who in leader follower client; do \
-		$(BIN)/python -m benchmarks.profile_leader --who $$who || exit 1; done
-
 bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
 	$(BIN)/python -m benchmarks.compare_recipes
 

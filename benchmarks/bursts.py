@@ -82,7 +82,7 @@ async def prefix(client: aio.Client, count: int) -> AsyncIterator[None]:
 
 async def leases(client: aio.Client, count: int) -> AsyncIterator[None]:
     """{} leases, each with a watched key, run out together."""
-    ids = [each.lease for each in await _all(client.grant(20_000) for _ in range(count))]
+    ids = [each.lease for each in await _all(client.grant(ttl_ms=20_000) for _ in range(count))]
     await _fill(client, ids)
     watch = await client.watch(HELD, prefix=True, no_put=True)
     await _all(map(client.keep_alive, ids))
@@ -92,7 +92,7 @@ async def leases(client: aio.Client, count: int) -> AsyncIterator[None]:
 
 async def claims(client: aio.Client, count: int) -> AsyncIterator[None]:
     """A lease with {} claimed keys is revoked."""
-    granted = await client.grant(PATIENCE_MS)
+    granted = await client.grant(ttl_ms=PATIENCE_MS)
     await _fill(client, [0] * count, "ready/")
     for _ in range(0, count, STEP):
         await client.txn(success=[ops.claim("ready/", HELD, granted.lease, limit=STEP)])

@@ -73,14 +73,16 @@ COUNTS: dict[Callable[[Celery, int], int], int] = {
 
 
 @click.command()
-def main() -> None:
+@click.option("--scale", default=1.0, show_default=True, help="Factor for all numbers.")
+def main(scale: float) -> None:
     """Send many and large tasks to many queues, and join many results."""
     missing = 0
     with (
         tempfile.TemporaryDirectory(prefix="celery-sizes-") as scratch,
         started_cluster(Path(scratch), nodes=1) as cluster,
     ):
-        for run, count in COUNTS.items():
+        for run, usual in COUNTS.items():
+            count = max(1, round(usual * scale))
             url = f"{cluster.endpoints.replace('tcp://', 'coord://')}/{run.__name__}"
             begun_s = time.monotonic()
             with Celery(broker=url, backend=url) as app:

@@ -27,6 +27,7 @@ from benchmarks import checkout_loads
 from benchmarks.coord_cluster import pause
 
 BASE_PORTS = (25_200, 25_400)
+PAIRS_MIN = 6  # for a confidence interval
 AWAKE_S = 0.5  # processes that were stopped first catch up with their timers, and connect again
 # Members claim processors by name, also while stopped, so each checkout needs names of its own.
 APART = ("unshare", "--net", "--map-root-user", "sh", "-c", 'ip link set lo up && exec "$@"', "-")
@@ -135,8 +136,8 @@ def main(
     folders: tuple[Path, Path], suites: tuple[str, ...], rounds: int, pairs: int, only: str
 ) -> None:
     """Print a table for each suite."""
-    if rounds * pairs < 6:
-        raise click.UsageError("an interval needs six pairs or more")
+    if rounds * pairs < PAIRS_MIN:
+        raise click.UsageError(f"an interval needs {PAIRS_MIN} pairs or more")
     worse = 0
     for suite in suites or checkout_loads.SUITES:
         found: defaultdict[str, list[Pair]] = defaultdict(list)

@@ -21,6 +21,7 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 from tests.workers.console.chromium import Page, chromium
 
+MINUTE_S = 60
 PAGES = {
     "all": ("/api/overview",),
     "jobs": ("/api/jobs",),
@@ -47,7 +48,7 @@ async def look(address: str, topic: str) -> None:
     """Follow a topic as a page does, opened anew each minute."""
     async with httpx.AsyncClient(base_url=address, timeout=None, trust_env=False) as http:
         while True:
-            until_s = time.monotonic() + 60
+            until_s = time.monotonic() + MINUTE_S
             async with http.stream("GET", f"/api/live?topic={topic}") as news:
                 async for line in news.aiter_lines():
                     if line.startswith("data:"):
@@ -73,7 +74,9 @@ async def measure(endpoints: str, page: Page, minutes: int, jobs_per_s: int) -> 
         for minute in range(minutes + 1):
             told = {"minute": minute, "console_mb": round(memory_mb(pid), 1)}
             click.echo(json.dumps(told | await asyncio.to_thread(page_memory, page)))
-            ended, _ = await asyncio.wait(tasks, timeout=60, return_when=asyncio.FIRST_COMPLETED)
+            ended, _ = await asyncio.wait(
+                tasks, timeout=MINUTE_S, return_when=asyncio.FIRST_COMPLETED
+            )
             for task in ended:
                 task.result()
         for task in tasks:

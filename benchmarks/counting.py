@@ -34,7 +34,7 @@ async def _count(endpoints: str, begin_s: float, seconds: float) -> tuple[int, i
         await client.get(KEY)
         await asyncio.sleep(max(0.0, begin_s - time.time()))
         added, longest_s, until_s = 0, 0.0, time.monotonic() + seconds
-        while (now_s := time.monotonic()) < until_s:
+        while (now_s := time.monotonic()) < until_s or not added:
             await counter.add()
             added += 1
             longest_s = max(longest_s, time.monotonic() - now_s)

@@ -16,15 +16,6 @@ def cpu_seconds(pids: Iterable[int]) -> float:
     return total_ticks / _TICKS_PER_S
 
 
-def thread_seconds(pid: int) -> dict[int, float]:
-    """Return the processor time of each thread of a process; the main one's id is `pid`."""
-    used = {}
-    for entry in Path(f"/proc/{pid}/task").iterdir():
-        fields = (entry / "stat").read_text().rpartition(")")[2].split()
-        used[int(entry.name)] = (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
-    return used
-
-
 def resident_bytes(pid: int) -> int:
     """Return how much memory a process holds now."""
     pages = Path(f"/proc/{pid}/statm").read_text().split()[1]

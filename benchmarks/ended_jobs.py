@@ -244,13 +244,10 @@ def random_keys(count: int) -> None:
 @click.command()
 @click.option("--jobs", default=10_000_000, show_default=True)
 @click.option("--seconds", default=120, show_default=True, help="Of jobs before the first kill.")
-@click.option("--log", type=click.Path(path_type=Path), help="A folder kept by apply_jobs.")
 @click.option("--random", "keys", default=0, help="Instead, pack so many keys of random bytes.")
 @click.option("--burst", "is_burst", is_flag=True, help="Instead, run the jobs on one member.")
 @click.option("--base-port", default=26830)
-def main(
-    jobs: int, seconds: int, log: Path | None, keys: int, is_burst: bool, base_port: int
-) -> None:
+def main(jobs: int, seconds: int, keys: int, is_burst: bool, base_port: int) -> None:
     """Measure a cluster with very many ended jobs."""
     gc.disable()  # a member hardly runs it
     if keys:
@@ -261,7 +258,7 @@ def main(
         if is_burst:
             burst(folder, jobs)
             return
-        samples = samples_of(log or run_jobs(folder, base_port, SAMPLES))
+        samples = samples_of(run_jobs(folder, base_port, SAMPLES))
         size_bytes = statistics.mean(len(kv.key) + len(kv.value) for kv in samples)
         click.echo(f"{jobs:,} ended jobs of {size_bytes:.0f} bytes")
         store, fleet = ended_store(jobs, samples), NodeFleet(folder, OPTIONS)

@@ -106,6 +106,6 @@ def _renamed(model: PackedBlock, start: int) -> PackedBlock:
         last=keys[-1],
         key_bytes=model.key_bytes + len(keys[0]),
         leases=b"".join(map(LEASE.pack, leases)),
-        marks=b"".join(map(key_hash, keys)),
+        key_hashes=b"".join(map(key_hash, keys)),
         names=zlib.compress(msgspec.msgpack.encode((keys, leases * (KEYS_MAX // WORKERS)))),
     )

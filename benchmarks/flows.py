@@ -27,6 +27,11 @@ from coord.workers import Kit, State
 
 PATIENCE_S = 280.0
 MANY = 10_000
+FUNCTIONS = 1_000
+SIGNALS = 1_000
+TURNS = 100
+FAN_OUTS = (100, 400, 4_000)
+SLEEP_S = 45
 Peer = Callable[[int, int], float]
 
 
@@ -74,7 +79,7 @@ class Bench:
         for count in (0, 1, 10):
             sides[f"{count} steps"] = partial(timed, partial(_run, jobs.steps, count))
         sides |= {f"{name}, 10 steps": partial(peer, 1, 10) for name, peer in self.peers.items()}
-        turns = [{name: side() for name, side in sides.items()} for _ in range(110)][10:]
+        turns = [{name: side() for name, side in sides.items()} for _ in range(10 + TURNS)][10:]
         ms = {name: 1000 * statistics.median(turn[name] for turn in turns) for name in sides}
         for name, each in ms.items():
             say(
@@ -91,7 +96,9 @@ class Bench:
             )
 
         # The peers get fewer functions, to keep the turns short.
-        sides = {"coord": (ours, 1_000)} | {name: (peer, 200) for name, peer in self.peers.items()}
+        sides = {"coord": (ours, FUNCTIONS)} | {
+            name: (peer, FUNCTIONS // 5) for name, peer in self.peers.items()
+        }
         turns = [{name: 10 * n / run(n, 10) for name, (run, n) in sides.items()} for _ in range(3)]
         for name in sides:
             rates = sorted(round(turn[name]) for turn in turns)
@@ -100,11 +107,11 @@ class Bench:
     def sleepers(self) -> None:
         jobs.app.jobs.pause("loop")
         before, workers_bytes = self.member_bytes(), sum(map(resident_bytes, self.worker_pids()))
-        kept_before, due_s = self.kept_bytes(), time.time() + 45
+        kept_before, due_s = self.kept_bytes(), time.time() + SLEEP_S
         handles = jobs.app.enqueue_many([jobs.sleeper.call(due_s)] * MANY)
         jobs.app.jobs.resume("loop")
         took_s = timed(lambda: self.until(lambda: self.keys("queue/loop/later/") == MANY))
-        say("10,000 functions fall asleep: s", f"{took_s:.1f}")
+        say(f"{MANY:,} functions fall asleep: s", f"{took_s:.1f}")
         say(
             "  bytes of each in a member, history included",
             round((self.member_bytes() - before) / MANY),
@@ -128,7 +135,7 @@ class Bench:
         before, handle = self.member_bytes(), jobs.dying.enqueue(MANY)
         took_s = timed(lambda: self.until(lambda: self.keys("queue/default/later/") == 1))
         grown = (self.member_bytes() - before) / 2**20
-        say("10,000 steps: s; MiB in a member", f"{took_s:.1f}; {grown:.1f}")
+        say(f"{MANY:,} steps: s; MiB in a member", f"{took_s:.1f}; {grown:.1f}")
         handle.signal("die")
         back_s = handle.result() - handle.wait().history[-1].ended_unix_ms / 1000
         say("  back after the death of its process: s", f"{back_s:.2f}")
@@ -144,14 +151,14 @@ class Bench:
 
     def signals(self) -> None:
         late_ms = []
-        for _ in range(1_000):
+        for _ in range(SIGNALS):
             handle = jobs.listener.enqueue()
             time.sleep(random.uniform(0, 0.01))  # around the moment when it falls asleep
             handle.signal("now", time.time())
             late_ms.append(1000 * handle.result())
         late_ms.sort()
-        figures = f"{late_ms[500]:.0f}, {late_ms[990]:.0f}, {late_ms[-1]:.0f}"
-        say("1,000 signals until the next step: median, 99 %, most ms", figures)
+        figures = ", ".join(f"{late_ms[at]:.0f}" for at in (SIGNALS // 2, SIGNALS * 99 // 100, -1))
+        say(f"{SIGNALS:,} signals until the next step: median, 99 %, most ms", figures)
 
     def kit(self) -> None:
         def test() -> None:
@@ -164,12 +171,15 @@ class Bench:
         say("test kit, a sleep of three days and two steps: median ms", f"{1000 * median_s:.0f}")
 
     def cpu(self) -> None:
-        self.cost("1,000 async functions of 10 steps", [jobs.steps_async.call(10)] * 1_000)
-        self.cost("100 functions of 10 steps", [jobs.steps.call(10)] * 100)
+        self.cost(
+            f"{FUNCTIONS:,} async functions of 10 steps", [jobs.steps_async.call(10)] * FUNCTIONS
+        )
+        fewer = FUNCTIONS // 10
+        self.cost(f"{fewer:,} functions of 10 steps", [jobs.steps.call(10)] * fewer)
 
     def fan_out(self) -> None:
         self.cost("400 plain jobs", [jobs.plain.call(1)] * 400)
-        for count in (100, 400, 4_000):
+        for count in FAN_OUTS:
             self.cost(f"{count:,} children, five at a time", [jobs.fan_out.call(count)])
 
     def cost(self, what: str, calls: list[Any]) -> None:
@@ -181,12 +191,12 @@ class Bench:
 
     def stream(self) -> None:
         took_s = timed(lambda: list(jobs.talker.enqueue(MANY).stream()))
-        say("10,000 items from a step to a reader: s", f"{took_s:.1f}")
+        say(f"{MANY:,} items from a step to a reader: s", f"{took_s:.1f}")
 
     def children(self) -> None:
         handle = jobs.parent.enqueue(MANY)
         all_s, (took_s, is_right) = timed(handle.wait), handle.result()
-        say("10,000 children: s to enqueue; in all", f"{took_s:.1f}; {all_s:.1f}")
+        say(f"{MANY:,} children: s to enqueue; in all", f"{took_s:.1f}; {all_s:.1f}")
         say("  replays of the parent; results in order", f"{handle.wait().snoozes}; {is_right}")
 
 

@@ -118,7 +118,7 @@ async def sessions(client: aio.Client, count: int) -> list[aio.Session]:
     """Make so many sessions at once."""
 
     async def one() -> aio.Session:
-        return await client.session(SESSION_TTL_MS)
+        return await client.session(ttl_ms=SESSION_TTL_MS)
 
     return list(await asyncio.gather(*(one() for _ in range(count))))
 

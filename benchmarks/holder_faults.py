@@ -147,7 +147,7 @@ async def struck(endpoints: str, kind: str, fault: str, number: int = 0) -> Outc
         holder = await started_holder(stack, kind, name, endpoints)
         old_token = int(await holder.said("holds"))
         client = await stack.enter_async_context(aio.connect(endpoints, timeout_ms=30_000))
-        session = await stack.enter_async_context(client.session(10_000))
+        session = await stack.enter_async_context(client.session(ttl_ms=10_000))
         waiting = asyncio.create_task(hold(client, session, kind, name))
         async with Live(client, f"{name}/") as line:
             await line.until(lambda: len(line.keys) == 2)

@@ -25,6 +25,7 @@ TENANTS, EACH, IN_ALL = 50, 2, 20
 JOB_S = 0.5
 QUIET_JOBS = 10  # per tenant
 SAMPLE_S = 0.01
+UNIQUE_COUNTS = (1_000, 10_000, 100_000)
 
 Run = tuple[int, float, float, float]
 """The tenant of a job, and when it was enqueued, began and ended; infinite if it never did."""
@@ -92,7 +93,7 @@ def report(name: str, runs: list[Run], from_s: float, to_s: float) -> None:
     """Print idle slots and waits for the time in which the other tenants had jobs."""
     others = [run for run in runs if run[0]]
     to_s = min(to_s, max(began_s for _, _, began_s, _ in others))
-    samples = range(int((to_s - from_s) / SAMPLE_S))
+    samples = range(max(1, int((to_s - from_s) / SAMPLE_S)))
     idle = statistics.mean(idle_slots(runs, from_s + n * SAMPLE_S) for n in samples)
     waits = sorted((began_s - came_s, tenant) for tenant, came_s, began_s, _ in others)
     firsts = {tenant: wait_s for wait_s, tenant in reversed(waits)}
@@ -161,11 +162,14 @@ def cost(port: int, jobs: int, seconds: float) -> None:
             for name in limits:
                 app.limits.set(name, Limit(at_once))
             job = Job("nothing", {"number": 0}, limits=limits)
-            app.jobs.enqueue_many([NewJob("default", job)] * jobs)
+            app.jobs.enqueue_many([NewJob("default", job)])
             with one_worker(cluster, app, 4) as pid:
+                app.jobs.pause("default")  # or a fast worker is done before the clock starts
+                app.jobs.enqueue_many([NewJob("default", job)] * jobs)
                 pids = (pid, cluster.nodes[0]["pid"])
                 before, began_s, cpu_s = until_done(app, 0, 0), time.monotonic(), cpu_seconds(pids)
-                done = until_done(app, jobs, seconds) - before
+                app.jobs.resume("default")
+                done = until_done(app, before + jobs, seconds) - before
                 taken_s, cpu_s = time.monotonic() - began_s, cpu_seconds(pids) - cpu_s
         click.echo(
             f"{Limit(at_once)!s:>14}: {done / taken_s:7,.0f} jobs/s, "
@@ -177,7 +181,7 @@ def cost(port: int, jobs: int, seconds: float) -> None:
 @click.pass_obj
 def unique(port: int) -> None:
     """Enqueue jobs with unique keys twice, with the policy "keep"."""
-    for count in (1_000, 10_000, 100_000):
+    for count in UNIQUE_COUNTS:
         jobs = (Job("nothing", {"number": n}, unique=f"key{n}") for n in range(count))
         news = [NewJob("default", job, when_taken=WhenTaken.KEEP) for job in jobs]
         with one_node(port) as (cluster, app):

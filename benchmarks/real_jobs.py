@@ -1,4 +1,4 @@
-"""Runs varied jobs on a real member, for benchmarks that need its log or its job records."""
+"""Runs varied jobs on a real member, for benchmarks that need its job records."""
 
 import os
 import subprocess

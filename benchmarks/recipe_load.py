@@ -161,7 +161,7 @@ async def fill(queue: Queue, items: int) -> None:
 
 async def sessions_for(client: aio.Client, plan: Plan) -> Sequence[aio.Session]:
     """Return one session for each client; they end with the process."""
-    return [await client.session(SESSION_TTL_MS) for _ in range(plan.clients)]
+    return [await client.session(ttl_ms=SESSION_TTL_MS) for _ in range(plan.clients)]
 
 
 def queue_name(plan: Plan) -> str:

@@ -106,8 +106,8 @@ class Meter:
 
     @property
     def is_running(self) -> bool:
-        """Whether there is time left."""
-        return time.perf_counter() < self._end_s
+        """Whether there is time left, or nothing was counted yet."""
+        return not self.count or time.perf_counter() < self._end_s
 
     def cost(self) -> Cost:
         """Return what one of those counted cost."""

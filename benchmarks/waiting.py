@@ -150,7 +150,7 @@ async def set_schedules(client: aio.Client, count: int) -> None:
                 store.set(
                     schedule_for(
                         f"every-{number}",
-                        Every(MINUTE_MS, number * MINUTE_MS // count),
+                        Every(interval_ms=MINUTE_MS, offset_ms=number * MINUTE_MS // count),
                         new,
                         overlap=Overlap.ALLOW,
                     )
@@ -166,11 +166,13 @@ async def firing_lateness_ms(client: aio.Client) -> list[int]:
     ready = PLACES.queue("default").ready
     with contextlib.suppress(TimeoutError):
         async with (
-            asyncio.timeout(FIRING_S),
+            asyncio.timeout(PATIENCE_S) as deadline,
             client.watch(ready, prefix=True, no_delete=True) as watch,
         ):
             async for batch in watch:
                 seen_unix_ms = now_unix_ms()
+                if not found:
+                    deadline.reschedule(asyncio.get_running_loop().time() + FIRING_S)
                 for event in batch.events:
                     job = decode_job(event.kv.value)
                     if job is not None and (due := _due_of(job)) is not None:
@@ -197,7 +199,9 @@ async def edits_ms(endpoints: str) -> list[float]:
         ]
         taken: list[float] = []
         for number in range(EDITS):
-            schedule = schedule_for("edited", Every(HOURS_MS + number), nothing.call().new_job(0))
+            schedule = schedule_for(
+                "edited", Every(interval_ms=HOURS_MS + number), nothing.call().new_job(0)
+            )
             began_s = time.perf_counter()
 
             async def told(watch: Any, began_s: float = began_s) -> float:

@@ -18,8 +18,8 @@ from pathlib import Path
 from benchmarks import worker_size_app as jobs
 from benchmarks.coord_cluster import CoordCluster, pause
 from benchmarks.cpu_time import children, cpu_seconds
+from coord.testing.local_cluster import free_base_port
 
-BASE_PORT = 27640
 REPLACED = 5
 IDLE_S = 10.0
 
@@ -82,7 +82,7 @@ def main() -> None:
     parser.add_argument("--waiting", type=int, default=10_000)
     count = parser.parse_args().waiting
     with tempfile.TemporaryDirectory() as folder:
-        cluster = CoordCluster(Path(folder), BASE_PORT, members=1)
+        cluster = CoordCluster(Path(folder), free_base_port(1), members=1)
         cluster.start()
         os.environ["COORD_ENDPOINTS"] = cluster.endpoints
         try:

@@ -15,8 +15,9 @@ import coord
 from benchmarks.coord_cluster import CoordCluster
 from benchmarks.cpu_time import family
 from benchmarks.job_systems.system import WORKERS, Pids
+from coord.testing.local_cluster import free_base_port
 
-BASE_PORT = 26900
+BASE_PORT = 0  # any free one
 
 
 class CoordJobs:
@@ -52,7 +53,7 @@ class CoordJobs:
 
     def serve(self, folder: Path) -> None:
         """Start what keeps the jobs, where programs find it that name no endpoint."""
-        self._cluster = CoordCluster(folder, BASE_PORT, options=self.options)
+        self._cluster = CoordCluster(folder, BASE_PORT or free_base_port(3), options=self.options)
         self._cluster.start()
         os.environ["COORD_ENDPOINTS"] = self._cluster.endpoints
 
