@@ -1,0 +1,25 @@
+"""No benchmark decays unnoticed, and none stays without a use."""
+
+import re
+from pathlib import Path
+
+from tests.benchmarks.tiny_runs import NOT_RUN, RUNS, STARTED_BY
+
+FOLDER = Path(__file__).resolve().parents[2] / "benchmarks"
+PROGRAMS = {path.stem for path in FOLDER.glob("*.py") if '== "__main__"' in path.read_text()}
+
+
+def test_every_benchmark_has_a_tiny_run_or_a_reason() -> None:
+    listed = [*{run.module for run in RUNS}, *NOT_RUN, *STARTED_BY]
+    assert sorted(listed) == sorted(PROGRAMS), "see tests/benchmarks/tiny_runs.py"
+
+
+def test_a_part_is_used_by_its_benchmark() -> None:
+    for part, benchmark in STARTED_BY.items():
+        assert re.search(rf"\b{part}\b", (FOLDER / f"{benchmark}.py").read_text()), part
+
+
+def test_every_benchmark_is_in_the_readme_of_benchmarks() -> None:
+    page = (FOLDER / "README.md").read_text()
+    named = set(re.findall(r"(?:`|benchmarks\.|`make )(\w+)", page))
+    assert PROGRAMS - set(STARTED_BY) - named == set()
