@@ -150,7 +150,7 @@ async def set_schedules(client: aio.Client, count: int) -> None:
                 store.set(
                     schedule_for(
                         f"every-{number}",
-                        Every(interval_ms=MINUTE_MS, offset_ms=number * MINUTE_MS // count),
+                        Every(interval_ms=MINUTE_MS, anchor_unix_ms=number * MINUTE_MS // count),
                         new,
                         overlap=Overlap.ALLOW,
                     )

@@ -21,5 +21,5 @@ def test_a_part_is_used_by_its_benchmark() -> None:
 
 def test_every_benchmark_is_in_the_readme_of_benchmarks() -> None:
     page = (FOLDER / "README.md").read_text()
-    named = set(re.findall(r"(?:`|benchmarks\.|`make )(\w+)", page))
+    named = set(re.findall(r"(?:`make |`|benchmarks\.)(\w+)", page))
     assert PROGRAMS - set(STARTED_BY) - named == set()
