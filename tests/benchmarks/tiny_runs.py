@@ -45,6 +45,10 @@ RUNS = (
         "celery_kills --tasks 10 --kills 1 --brokers coord", "coord 10 sent, 0 not run",
         {"WORKERS": 1}, CELERY,
     ),
+    Run(
+        "celery_outages --rounds 0", "undisturbed: # runs, 0 repeated; wrong results: 0",
+        {"COPIES": 1}, CELERY,
+    ),
     Run("celery_sizes --scale 0.01", "0 of 20 missing.* chord. 0 of 100 missing", needs=CELERY),
     Run(
         "celery_web --requests 4 --clients 2", "4 results, 0 wrong; 0 foreign bytes",
@@ -112,6 +116,10 @@ RUNS = (
         {"MANY": 10, "FUNCTIONS": 10, "SIGNALS": 3, "TURNS": 1, "FAN_OUTS": (6,), "SLEEP_S": 10},
     ),
     Run(
+        "gateway_cpu --rounds 1 --reads 200 --base-port PORT", "members # µs .* ratio #",
+        needs=ETCD,
+    ),
+    Run(
         "growth --size 10 --base-port PORT", "others wait greatest ms #.* delete ms #.* heard ms #",
         {"OTHERS_PER_ROUND": 1},
     ),
@@ -135,6 +143,10 @@ RUNS = (
     Run(
         "outbox kills --seconds 3 --seed 1", "missing 0, twice 0, from a rollback 0 # jobs/s",
         needs=("import psycopg", "postgresql"),
+    ),
+    Run(
+        "outbox_commits --rounds 1", "psycopg, this: # .* processor #",
+        needs=("import django", "import psycopg", "import sqlalchemy", "postgresql"),
     ),
     Run("scale --keys 100 --nodes 1 --base-port PORT", "p99 ms 1 100 # # #", {"SAMPLE_PUTS": 100}),
     Run("slow_join --mib 1 --mbit 20 --delay-ms 1", "a voter after # s.* snapshots: # saved"),
