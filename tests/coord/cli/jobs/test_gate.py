@@ -183,3 +183,11 @@ def test_what_cannot_be_is_told_in_one_line(
     assert result.exit_code == code
     assert said in result.stderr
     assert result.stderr.startswith("coord: ") or "Usage" in result.stderr
+
+
+def test_a_gate_waits_for_a_job_to_come_within_a_time(coord_command: JobCommands) -> None:
+    options = ["--queue", "q", "--arrived", "q=schema", "--none-dead", "r", "--fail-after", "2h"]
+    assert coord_command("gate", "set", "g", *options).exit_code == 0
+    shown = coord_command("gate", "show", "g").output
+    for said in ("a job schema has arrived in queue q", "no job of queue r is dead", "it fails at"):
+        assert said in shown

@@ -122,6 +122,7 @@ def test_one_that_failed_ends_wait_with_1_and_is_retried(
     assert json.loads(waited.stdout)["state"] == "failed"
     assert "stage load failed" in waited.stderr
     assert coord_command("pipeline", "retry", made, "--stage", "nothing").exit_code == 2
+    assert "continue " in coord_command("pipeline", "retry", made, "--dry-run").output
     assert coord_command("pipeline", "retry", made).output == f"{made} continues\n"
     assert coord_command("pipeline", "retry", made).exit_code == 1
     assert steward.work() == 2

@@ -32,6 +32,15 @@ def test_a_day_is_run_and_listed(schedule: Schedules) -> None:
     assert "2025-12-20 00:30 CET" in schedule("runs", "n").stdout
 
 
+def test_intervals_are_listed_with_their_holes(schedule: Schedules) -> None:
+    schedule.json("run", "n", "--due", "2025-12-20", "--param", "zip=10115")
+    period = ("intervals", "n", "--from", "2025-12-20", "--to", "2025-12-21")
+    found = [(each["state"], each["params"]) for each in schedule.json(*period)["intervals"]]
+    assert found == [("waiting", {"zip": "10115"}), ("missing", {})]
+    holes = schedule(*period, "--holes").stdout
+    assert ("missing" in holes, "waiting" in holes) == (True, False)
+
+
 def test_a_backfill_is_previewed_paused_and_cancelled(schedule: Schedules) -> None:
     lines = schedule(*WEEK, "--dry-run").stdout.splitlines()
     assert (lines[0], lines[-1]) == ("n: 7 runs would start", "  2025-12-26 00:30 CET")
