@@ -3,6 +3,7 @@
 A view is current or says that it is not. A hold excludes everybody else, and ends with its block.
 """
 
+import asyncio
 import contextlib
 import itertools
 import logging
@@ -19,7 +20,8 @@ import pytest
 
 import coord
 from coord.client.blocking import Client, Session
-from coord.recipes import blocking
+from coord.errors import Misuse
+from coord.recipes import Live, blocking
 from coord.testing.local_cluster import free_base_port, started_cluster, wait_for
 
 pytestmark = [
@@ -275,6 +277,22 @@ def test_a_child_that_leaves_the_block_of_its_parent_releases_nothing(
         with child(lambda: (client.get("any"), block.close(), session.close())):  # type: ignore[func-returns-value]
             pass
         assert client.get(f"{name}/", prefix=True).kvs == before != ()
+
+
+def test_handlers_of_settings_run_in_a_child_that_reads_nothing(client: Client, name: str) -> None:
+    told, settings = list[int](), blocking.Config(client, f"{name}/")
+    settings.setting("it", int, 0).on_change(told.append)
+    with settings, child(lambda: eventually(lambda: told == [1])):
+        settings.set("it", 1)
+
+
+def test_an_asyncio_view_tells_a_child_that_it_is_stale(endpoints: str, name: str) -> None:
+    async def main() -> None:
+        async with coord.aio.connect(endpoints) as client, Live(client, f"{name}/") as view:
+            with child(lambda: eventually(lambda: "forked" in str(view.error))):
+                assert not isinstance(view.error, Misuse)
+
+    asyncio.run(main())
 
 
 # --- threads ---

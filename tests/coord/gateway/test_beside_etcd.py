@@ -8,9 +8,10 @@ import pytest
 
 from coord.cli.snapshot_file import read_pieces
 from coord.errors import Misuse
-from coord.testing.local_cluster import wait_for
+from coord.testing.local_cluster import started_cluster, wait_for
 from tests.coord.gateway.api import Api
 from tests.coord.gateway.beside_etcd import differences
+from tests.coord.gateway.servers import running_gateway
 
 pytestmark = [pytest.mark.integration, pytest.mark.foreign]
 
@@ -42,3 +43,14 @@ def test_make_mirror_copies_an_etcd_whose_snapshot_is_refused(fresh_etcd, fresh_
             wait_for(lambda: is_copied("meanwhile"), 30, lambda: "the change was not copied")
         finally:
             copying.kill()
+
+
+@pytest.mark.long
+def test_a_gateway_of_three_members_is_never_behind_its_own_writes(fresh_etcd, tmp_path):
+    with (
+        started_cluster(tmp_path, nodes=3) as cluster,
+        running_gateway(cluster, tmp_path) as gateway,
+        Api(fresh_etcd) as etcd,
+        Api(gateway) as coord,
+    ):
+        assert [str(each) for each in differences(etcd, coord, 1, 1500)] == []
