@@ -194,7 +194,7 @@ class Application:
             self._maybe_fail(start)
             return start.number
 
-        first = await flow.step(step)
+        first = await flow.options(strict=False).step(step)  # each start has its own notes
         flow.undo(self._take_time)
         has_children = not all(each.is_new for each in self._functions)
         if self._may_breed(start, flow.random) and has_children:
