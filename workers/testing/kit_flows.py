@@ -47,7 +47,7 @@ class FlowInspector:
         self._faults: dict[str, None] = {}
         self._changed: dict[tuple[str, str, str], object] = {}
         """By job, call and variable, the objects and cells that steps have changed."""
-        self._before: dict[tuple[str, str, str], object] = {}
+        self._before: dict[tuple[str, str, str], tuple[object, object]] = {}
 
     def raise_faults(self) -> None:
         """Raise NotDeterministic if anything was found since the last call."""
@@ -110,13 +110,14 @@ class FlowInspector:
         for what, owner, state in _held_by(step.function):
             key = (run.link.id, call.name, what)
             if is_after:
-                if self._before.pop(key, state) != state and run.open_calls == 1:
+                if self._before.pop(key, (owner, state))[1] != state and run.open_calls == 1:
                     self._changed[key] = owner
             elif self._changed.get(key, owner) is not owner:
                 lost = "which a replay does not repeat; return the change"
                 self._faults[f"in {name}, {call} changes {what}, {lost}"] = None
-            else:  # a generator is "called" again whenever it goes on
-                self._before.setdefault(key, state)
+            # A generator is "called" again whenever it goes on. A replay has other owners.
+            elif self._before.get(key, (None,))[0] is not owner:
+                self._before[key] = (owner, state)
 
     def review(self, name: str, run: Run) -> None:
         """Note why a run waits for a fix, and what it has warned of."""

@@ -87,6 +87,17 @@ def bill(flow: Flow, who: str, minutes: int) -> None:
 
 
 @app.job
+def ship(flow: Flow, who: str) -> None:
+    def charge() -> None:
+        act(f"charge {who}")
+
+    flow.step(charge)
+    flow.undo(act, f"refund {who}")
+    flow.sleep(minutes=1)
+    flow.step(act, who)
+
+
+@app.job
 def late(flow: Flow, name: str) -> int:
     flow.sleep(minutes=5)
     return flow.step(act, name)
@@ -191,7 +202,13 @@ def test_a_stopped_durable_function_continues_from_its_journal(kit: Kit) -> None
     assert [each for each in effects if "ann" in each] == ["charge ann"]
 
 
-def test_so_does_one_whose_pipeline_was_cancelled_twice(kit: Kit) -> None:
+def test_one_that_has_undone_its_work_starts_anew(kit: Kit) -> None:
+    retry(kit, night(kit, Stage("load", listed(ship.call("bob"))), fails="bob"))
+    own = [each for each in effects if not each.startswith("alert")]
+    assert own == ["charge bob", "refund bob", "charge bob", "bob"]
+
+
+def test_a_function_keeps_its_journal_through_two_cancels(kit: Kit) -> None:
     made = kit.pipelines.start(Pipeline("night", (Stage("load", listed(bill.call("ann", 60))),)))
     for _ in range(2):
         kit.advance(minutes=1)
