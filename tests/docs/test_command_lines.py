@@ -125,7 +125,28 @@ def test_a_submitted_job_gets_its_declared_queue(page, lines):
     assert lines.run().startswith("billing:")
 
 
-@runs("docs/jobs/durable-functions.md", "docs/jobs/durable-progress.md")
+@runs("docs/jobs/durable-functions.md")
+def test_a_release_is_checked_and_a_suspension_resolved(page, lines, shop):
+    cents = [5]
+
+    @shop.app.job
+    def fulfil(flow: Flow) -> int:
+        charged = flow.step(abs, cents[0])
+        flow.wait("packed")
+        return charged
+
+    order = fulfil.enqueue()
+    assert "1 checked: 1 continues" in lines.run("resolve", job=order.id)
+    cents[0] = 7
+    order.signal("packed")
+    with pytest.raises(AssertionError, match="is suspended"):
+        lines.work()
+    lines.work = lambda: None
+    lines.run(job=order.id)
+    assert order.result() == 5
+
+
+@runs("docs/jobs/durable-progress.md")
 def test_a_durable_function_can_be_inspected(page, lines, shop):
     @shop.app.job
     def fulfil(flow: Flow) -> None:

@@ -115,7 +115,7 @@ async def check_jobs(
     @functools.cache
     def release(name: str) -> tuple[Runnable, Parameters] | None:
         function = find(name)
-        return function and (evolve(function, hooks=()), function.parameters)
+        return (evolve(function, hooks=()), function.parameters) if function else None
 
     async for jobs in _started_jobs(site):
         jobs = list(filter(is_wanted, jobs))

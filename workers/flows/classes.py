@@ -11,7 +11,7 @@ import sys
 import types
 import typing
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -37,8 +37,7 @@ _MAPPINGS: dict[str, Any] = {each.__name__: each for each in (dict, Counter, Ord
 }
 
 
-@functools.lru_cache(maxsize=1024)
-def field_defaults(cls: Any) -> dict[str, Any] | None:
+def _field_defaults(cls: Any) -> dict[str, Any] | None:
     """Return the fields of a data class of any library, each with its default, FACTORY or `...`."""
     fields: Iterable[tuple[str, Any, Any]]
     if dataclasses.is_dataclass(cls):
@@ -61,6 +60,9 @@ def field_defaults(cls: Any) -> dict[str, Any] | None:
     else:
         return None
     return {name: FACTORY if callable(factory) else default for name, default, factory in fields}
+
+
+field_defaults: Callable[[Any], dict[str, Any] | None] = functools.lru_cache(1024)(_field_defaults)
 
 
 def field_names(cls: Any) -> tuple[str, ...] | None:
@@ -144,7 +146,8 @@ def conforms(value: Any, kind: Any) -> bool:
         return True
     if not (inner and value and type(value) in (dict, *_COLLECTIONS.values())):
         return True
-    first = next(iter(value.items())) if type(value) is dict else (next(iter(value)),)
+    items: Any = value
+    first = next(iter(items.items())) if type(items) is dict else (next(iter(items)),)
     return all(map(conforms, first, inner))
 
 

@@ -198,7 +198,8 @@ def comprehending(flow: Flow) -> Any:
         return payment, [do(f"{payment.id} {each}") for each in lines]
 
     confirmed = flow.step(confirm)
-    names = {each: flow.options(key="name").step(lambda each=each: do(each)) for each in "ab"}
+    step: Any = flow.options(key="name").step
+    names = {each: step(lambda each=each: do(each)) for each in "ab"}
     flow.wait("go", str, days=3)
     return [confirmed[0].cents, confirmed[1], lines, names]
 

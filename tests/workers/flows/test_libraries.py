@@ -76,7 +76,7 @@ def seen_by(body: Callable[[Flow], object]) -> list[Any]:
 
 
 def test_a_result_without_an_annotation_keeps_its_classes() -> None:
-    def check():  # type: ignore[no-untyped-def]
+    def check():
         return Risk.FRAUD, Decimal(15)
 
     assert seen_by(lambda flow: flow.step(check)) == [(Risk.FRAUD, Decimal(15))] * 2
@@ -87,11 +87,12 @@ def test_a_result_without_an_annotation_keeps_its_classes() -> None:
 def test_answers_of_the_openai_client(url: str, use: str) -> None:
     openai = pytest.importorskip("openai")
     with openai.OpenAI(base_url=url, api_key="none") as client:
-        function, given = {
+        uses: dict[str, tuple[Any, dict[str, Any]]] = {
             "create": (client.chat.completions.create, {"messages": []}),
             "parse": (client.chat.completions.parse, {"messages": [], "response_format": Town}),
             "responses": (client.responses.create, {"input": "hello"}),
-        }[use]
+        }
+        function, given = uses[use]
         direct = function(model="m", **given)
         for each in seen_by(lambda flow: flow.step(function, model="m", **given)):
             assert type(each).__name__.partition("[")[0] == type(direct).__name__.partition("[")[0]
