@@ -61,13 +61,27 @@ def what_is_taken(found: "OfflineMember") -> str:
 
 def what_is_lost(found: "OfflineMember") -> str:
     """Describe what the damage of a folder has cost."""
-    if not found.lost_entries:
-        return f"salvaged: all entries up to {found.last_index}; there is no trace of later ones"
-    last = found.last_index + found.lost_entries
-    return (
-        f"salvaged: all entries up to {found.last_index}\n"
-        f"lost: entries {found.last_index + 1} to {last}, with writes that were acknowledged"
-    )
+    lines = [f"salvaged: all entries up to {found.last_index}"]
+    if found.lost_entries:
+        first, last = found.last_index + 1, found.last_index + found.lost_entries
+        lines.append(f"lost: entries {first} to {last}, with writes that were acknowledged")
+    else:
+        lines[0] += "; there is no trace of later ones"
+    for keys in found.lost_keys:
+        low, high = _key_text(keys.first, "the start"), _key_text(keys.last, "the end")
+        where = (
+            f"some keys between {low} and"
+            if keys.count is None
+            else f"{keys.count} keys from {low} to"
+        )
+        lines.append(f"lost: {where} {high}")
+    if found.lost_keys:
+        lines.append("`coord backup copy --prefix` brings keys back from a continuous backup")
+    return "\n".join(lines)
+
+
+def _key_text(key: bytes | None, otherwise: str) -> str:
+    return repr(key)[1:] if key else otherwise
 
 
 def print_offline(found: "OfflineMember", form: Format) -> None:

@@ -67,6 +67,7 @@ from coord.store.packer import Packer, PackingSettings
 from coord.store.plain import put_plainly
 from coord.store.reads import answer_get, answer_read, begin_long_read
 from coord.store.rejection import Rejection
+from coord.store.salvage import LostKeys, drop_damaged
 from coord.store.scan import next_bytes
 from coord.store.snapshot import CHUNK_BYTES, Snapshot
 from coord.store.spans import high_of
@@ -614,6 +615,14 @@ class Store:
         for chunk in self.snapshot():
             hasher.update(chunk)
         return hasher.digest()
+
+    def drop_damaged(self) -> list[LostKeys]:
+        """Remove unreadable packed keys; only a snapshot without history may follow."""
+        return drop_damaged(self._space)
+
+    def keyless_leases(self) -> set[int]:
+        """Return the leases without an unpacked key; this looks at all of them."""
+        return {each for each in self._space.leases.table if not self._space.unpacked_keys_of(each)}
 
     def retire(self) -> None:
         """Allow only reads from now on, so that the store is freed when the last one ends.

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
-from coord.protocol.parts import PartReaders
+from coord.protocol.parts import DamagedPart, PartReaders
 from coord.store.archive import Archive, Segment
 from coord.store.blocks import (
     PARTS_MAGIC,
@@ -41,6 +41,7 @@ from coord.store.packed.table import PackedKeys
 from coord.store.packer import PackingSettings
 from coord.store.part import Part, PartFile, PartWriter, bytes_of, decoder
 from coord.store.replay import Replay
+from coord.store.salvage import LostKeys
 from coord.store.state import State
 
 _group_decoder = msgspec.msgpack.Decoder(list[KeyValue])
@@ -53,11 +54,17 @@ class SnapshotLoader:
         packing: the keys of a plain snapshot are packed as they arrive, once there are too many;
             all of them together might not fit into memory otherwise.
         parts: the part files of an incremental snapshot, from which the store goes on reading.
+        lost: for a salvage. The keys of unreadable parts are left out, and their ranges added here.
     """
 
     def __init__(
-        self, packing: PackingSettings | None = None, parts: PartReaders | None = None
+        self,
+        packing: PackingSettings | None = None,
+        parts: PartReaders | None = None,
+        lost: list[LostKeys] | None = None,
     ) -> None:
+        self._lost = lost
+        self._open_losses: dict[bool, int] = {}  # places in it, by whether they are of pages
         self._packing = packing or PackingSettings()
         files = {each: PartFile(each, reader) for each, reader in (parts or {}).items()}
         self._reader = BlockReader(allows_packed=True, files=files)
@@ -127,12 +134,14 @@ class SnapshotLoader:
         ledger = self._ledger
         if type(block) is PageParts:
             for part in block.rows:
-                page = page_of(_decoded(self._page_decoder, part))
+                if not (blocks := self._read_part(part, is_page=True)):
+                    continue
+                page = page_of(blocks)
                 self._blocks += page.blocks
                 ledger.add_page(SavedPage(page, part, block_bytes(page)))
         elif type(block) is KeyParts:
             for name, part in block.rows:
-                self._take_keys(_decoded(_group_decoder, part))
+                self._take_keys(self._read_part(part, is_page=False))
                 ledger.groups[name] = ledger.add(part)
         elif type(block) is HistoryParts:
             self._segments += block.rows
@@ -140,6 +149,25 @@ class SnapshotLoader:
                 ledger.add(chunk.part)
         elif type(block) is HistorySizes:
             self._sizes = block
+
+    def _read_part(self, part: Part, *, is_page: bool) -> list[Any]:
+        """Return the blocks of a page or the keys of a group; none if a salvage skips it."""
+        try:
+            rows: list[Any] = _decoded(self._page_decoder if is_page else _group_decoder, part)
+        except DamagedPart:
+            if self._lost is None:
+                raise
+            if is_page not in self._open_losses:
+                self._open_losses[is_page] = len(self._lost)
+                before = [block.last for block in self._blocks[-1:]] if is_page else self._last_keys
+                self._lost.append(LostKeys(max(before, default=b""), None))
+            return []
+        if self._lost and is_page in self._open_losses:
+            at = self._open_losses.pop(is_page)
+            self._lost[at] = LostKeys(
+                self._lost[at].first, rows[0].first if is_page else rows[0].key
+            )
+        return rows
 
     def _take_keys(self, rows: list[KeyValue]) -> None:
         keys = [kv.key for kv in rows]
@@ -243,6 +271,9 @@ class SnapshotLoader:
                 space.leases.attach(kv.lease, kv.key)
         _check_ascending([key for key, _ in self._origins], "claims")
         for key, origin in self._origins:
+            if self._lost and key not in space.latest:
+                self._lost.append(LostKeys(origin, origin))  # where it would have returned
+                continue
             if key not in space.latest or not space.latest[key].lease:
                 raise damaged("a claim of a key that hangs on no lease")
             space.origins[key] = origin

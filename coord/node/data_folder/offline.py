@@ -7,6 +7,7 @@ was never acknowledged, its client does not know the result anyway.
 """
 
 import contextlib
+from math import inf
 from pathlib import Path
 
 import attrs
@@ -14,13 +15,16 @@ import attrs
 from coord.config import member_id
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError
 from coord.node.data_folder.rescue import check_not_rescued
-from coord.node.driver import load_store
 from coord.protocol.codec import decode_batch
+from coord.protocol.frames import Batch
 from coord.protocol.ids import LogIndex
 from coord.protocol.parts import DamagedPart
+from coord.protocol.requests import LeaseRevoke
 from coord.raft.membership import decode_membership
 from coord.raft.messages import EntryKind, Membership, SnapshotMeta
 from coord.store.machine import Store
+from coord.store.restore import SnapshotLoader
+from coord.store.salvage import LostKeys, may_touch
 from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
@@ -54,6 +58,8 @@ class OfflineMember:
     """The store after applying every entry."""
     lost_entries: int = 0
     """In a damaged folder: how many later entries are known to have been there."""
+    lost_keys: tuple[LostKeys, ...] = ()
+    """In a damaged folder: the keys that `store` lacks. Its history must then not be read."""
 
 
 def read_offline(folder: Path) -> OfflineMember:
@@ -85,19 +91,22 @@ def read_offline(folder: Path) -> OfflineMember:
 def salvage_offline(folder: Path) -> OfflineMember:
     """Read as much of a damaged data folder as is left without a gap; see coord.wal.salvage.
 
+    Damaged blocks of keys are left out; see coord.store.salvage.
+
     Raises:
         Unavailable: the member runs.
         Corruption: nothing is left.
         OSError: the disk failed.
     """
     with contextlib.closing(ReadOnlyDisk(str(folder))) as disk:
-        try:
-            # A restore needs no history, so damaged parts matter only if they have keys.
-            member = _salvaged(folder, disk, salvage(disk, checks_parts=False))
-            for _ in member.store.snapshot(has_history=False):
-                pass
-        except DamagedPart:
-            member = _salvaged(folder, disk, salvage(disk))
+        # A restore needs no history, so damaged parts matter only if they have keys.
+        found = salvage(disk, checks_parts=False)
+        member = _salvaged(folder, disk, found)
+        if member.lost_keys or member.last_index < found.image.last_index:
+            with contextlib.suppress(Corruption):  # an older snapshot and its log may have it all
+                whole = salvage(disk)
+                if whole.image.last_index >= member.last_index:
+                    member = _salvaged(folder, disk, whole)
     return member
 
 
@@ -107,22 +116,66 @@ def _salvaged(folder: Path, disk: ReadOnlyDisk, found: Salvaged) -> OfflineMembe
     except Corruption:
         origin = None  # it has only names, no data
     written_s = max((folder / name).stat().st_mtime for name in disk.list())
-    member = _described(disk, found.cluster, origin, found.image, written_s)
-    return attrs.evolve(member, lost_entries=found.reached_index - member.last_index)
+    image, lost = found.image, list[LostKeys]()
+    while True:
+        try:
+            member = _described(disk, found.cluster, origin, image, written_s, lost)
+            break
+        except _NeedsLostKeys as stop:  # it may be half applied, so begin again without it
+            image = attrs.evolve(image, entries=image.entries[: stop.index - image.base - 1])
+            lost.clear()
+    lost += member.store.drop_damaged()
+    lost_entries = found.reached_index - member.last_index
+    return attrs.evolve(member, lost_entries=lost_entries, lost_keys=tuple(lost))
+
+
+class _NeedsLostKeys(Exception):
+    """The outcome of an entry depended on keys that are lost."""
+
+    def __init__(self, index: int) -> None:
+        self.index = index
+
+
+def _apply_beside_losses(store: Store, index: int, batch: Batch, lost: list[LostKeys]) -> None:
+    ops = [op for frame in batch.frames for op in frame.ops]
+    deadline_ms = store.next_deadline_ms()
+    ends_lease = LeaseRevoke in map(type, ops) or (deadline_ms or inf) <= batch.time_ms
+    # If all keys of a lease are lost, its end would make no revision here.
+    doubtful = store.keyless_leases() if lost and ends_lease else ()
+    if lost and may_touch(ops, lost):
+        raise _NeedsLostKeys(index)
+    try:
+        store.apply(index, batch)
+    except DamagedPart:
+        raise _NeedsLostKeys(index) from None
+    if not all(map(store.lease_ttl_ms, doubtful)):
+        raise _NeedsLostKeys(index)
 
 
 def _described(
-    disk: ReadOnlyDisk, cluster: int, origin: Origin | None, image: LogImage, written_s: float
+    disk: ReadOnlyDisk,
+    cluster: int,
+    origin: Origin | None,
+    image: LogImage,
+    written_s: float,
+    lost: list[LostKeys] | None = None,
 ) -> OfflineMember:
     store = Store()
     if image.mark is not None:
-        store = load_store(open_chunks(disk, image.mark), parts=remaining_parts(disk, image.mark))
+        loader = SnapshotLoader(parts=remaining_parts(disk, image.mark), lost=lost)
+        for chunk in open_chunks(disk, image.mark):
+            loader.feed(chunk)
+        store = loader.finish()
     meta = image.mark.meta if image.mark is not None else SnapshotMeta(0, 0, Membership(()))
     members = meta.membership
     for entry in image.entries:
         if entry.kind is EntryKind.NORMAL:
             try:
-                store.apply(LogIndex(entry.index), decode_batch(entry.payload))
+                batch = decode_batch(entry.payload)
+                if lost is None:
+                    store.apply(LogIndex(entry.index), batch)
+                else:
+                    _apply_beside_losses(store, entry.index, batch, lost)
             except ProtocolError as error:
                 raise Corruption(f"entry {entry.index}: {error}") from error
         elif entry.kind is EntryKind.CONFIG:

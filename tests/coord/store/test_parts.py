@@ -2,6 +2,7 @@
 
 import contextlib
 import errno
+import random
 import tracemalloc
 from collections.abc import Callable
 from itertools import count
@@ -10,14 +11,24 @@ from random import Random
 
 import pytest
 
+from coord.client import ops
 from coord.errors import Corruption
 from coord.node.data_folder.offline import read_offline, salvage_offline
+from coord.protocol.codec import client_frames, encode_batch
+from coord.protocol.frames import WriteFrame
+from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
-from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, Range
+from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, Range, RangeReply, Txn
+from coord.raft.messages import Entry, EntryKind, HardState, Write
 from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store import ledger
 from coord.store.conversion import as_incremental
+from coord.store.dedup import INTERNAL_WRITER
+from coord.store.machine import Store
+from coord.store.part import Part
+from coord.store.salvage import LostKeys
+from coord.wal.part_files import part_name
 from coord.wal.salvage import salvage
 from tests.coord.store.on_disk import OnDisk, meta_of, pack_all, scale_down
 
@@ -220,9 +231,9 @@ def test_a_transfer_outlasts_the_removal_of_its_files(size_bytes: int) -> None:
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-def test_only_damage_to_keys_stops_a_salvage(tmp_path: Path, is_removed: bool) -> None:
+def test_a_salvage_loses_only_the_keys_that_it_names(tmp_path: Path, is_removed: bool) -> None:
     feed, folder = _cold(40)
-    salvaged = 0
+    whole = 0
     for harmed in folder.part_names:
         for name in folder.disk.list():
             (tmp_path / name).write_bytes(folder.disk.peek(name))
@@ -230,11 +241,72 @@ def test_only_damage_to_keys_stops_a_salvage(tmp_path: Path, is_removed: bool) -
         file.unlink() if is_removed else file.write_bytes(bytes(file.stat().st_size))
         with pytest.raises(Corruption, match=harmed):
             read_offline(tmp_path)
-        with contextlib.suppress(Corruption):
-            store = load(b"".join(salvage_offline(tmp_path).store.snapshot(has_history=False)))
-            assert store.read(Range(b"a", b"z")) == feed.store.read(Range(b"a", b"z"))
-            salvaged += 1
-    assert (salvaged, len(folder.part_names)) == (2, 4)  # the history of two snapshots
+        whole += not _missing_after_salvage(tmp_path, feed.store)
+    assert (whole, len(folder.part_names)) == (2, 4)  # the history of two snapshots
+
+
+def _missing_after_salvage(path: Path, original: Store) -> int:
+    member = salvage_offline(path)
+    store = load(b"".join(member.store.snapshot(has_history=False)))
+    kept, before = (_rows(each) for each in (store, original))
+    assert kept <= before
+    for kv in before - kept:
+        assert any(each.first <= kv.key <= (each.last or kv.key) for each in member.lost_keys)
+    return len(before - kept)
+
+
+def _rows(store: Store) -> set[KeyValue]:
+    reply = store.read(Range(b"\0", b"\0"))
+    assert isinstance(reply, RangeReply)
+    return set(reply.kvs)
+
+
+@pytest.mark.long
+def test_one_wrong_bit_costs_one_block_or_one_page(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scale_down(monkeypatch)
+    (feed, folder), luck, missing = _cold(80, 20, 8), random.Random(1), []
+    for _ in range(40):
+        for name in folder.disk.list():
+            (tmp_path / name).write_bytes(folder.disk.peek(name))
+        file = tmp_path / luck.choice(folder.part_names)
+        data = bytearray(file.read_bytes())
+        data[luck.randrange(len(data))] ^= 1
+        file.write_bytes(data)
+        missing.append(_missing_after_salvage(tmp_path, feed.store))
+    assert 8 in missing
+    assert 8 < max(missing) <= 4 * 8
+
+
+@pytest.mark.parametrize("harm", ["block", "page"])
+def test_a_salvage_stops_before_an_entry_that_needs_lost_keys(tmp_path: Path, harm: str) -> None:
+    feed, folder = _cold(80, 20, 8)
+    (saved,) = feed.store.ledger.pages.values()
+    block, index = saved.page.blocks[2], feed.store.applied_index
+    part = saved.part if harm == "page" else block.rest
+    assert isinstance(part, Part)
+    depends = Txn((ops.exists(block.first),), (Put(b"~then"),), (Put(b"~else"),))
+    frames = [WriteFrame(INTERNAL_WRITER, 0, 1, (op,)) for op in (Put(b"~kept"), depends)]
+    entries = tuple(
+        Entry(index + at, 1, EntryKind.NORMAL, encode_batch(0, (client_frames.encode(frame),)))
+        for at, frame in enumerate(frames, 1)
+    )
+    folder.storage.write(Write(1, HardState(1, 0, 0), entries))
+    folder.storage.flush()
+    folder.storage.complete()
+    for name in folder.disk.list():
+        data = bytearray(folder.disk.peek(name))
+        if name == part_name(part.file.id):
+            data[part.offset + 9] ^= 1
+        (tmp_path / name).write_bytes(data)
+    if harm == "page":  # its range is open up to the end
+        assert salvage_offline(tmp_path).lost_entries == 2
+        return
+    member = salvage_offline(tmp_path)
+    assert (member.last_index, member.lost_entries) == (index + 1, 1)
+    assert member.lost_keys == (LostKeys(block.first, block.last, 8),)
+    assert [kv.key for kv in _rows(member.store) if kv.key.startswith(b"~")] == [b"~kept"]
 
 
 def test_a_backup_is_converted_in_less_memory_than_its_size(
