@@ -74,6 +74,22 @@ groups:
         annotations:
           summary: "No recent backup is known to have succeeded"
 
+      - alert: CoordBackupDamaged
+        expr: max by (cluster) (coord_backup_check_faults) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last check of a backup has failed; `coord backup verify PLACE --publish` names the step that helps"
+
+      - alert: CoordBackupNotVerified
+        expr: >-
+          max by (cluster) (coord_backup_timestamp_seconds{kind="continuous"})
+          unless max by (cluster) (coord_backup_check_timestamp_seconds) > time() - 6 * 3600
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "A continuous backup was not checked for more than a day; run `coord backup verify PLACE --publish`"
+
       - alert: CoordDiskSpaceShort
         expr: coord_space_alarms > 0
         labels: {severity: critical}

@@ -82,6 +82,7 @@ OUTAGES = {
         "CertificateExpires CertificateExpiresNow",
     ),
     "backup too old": ({"backup": dict.fromkeys(BACKUP, -2 * DAY_S)}, "BackupTooOld"),
+    "backup damaged": (member(coord_backup_check_faults=2), "BackupDamaged"),
     "follower stopped": ({"followed": -60}, "BackupTooOld"),
     "follower catches up": ({"followed": "0x11 720+60x8"}, ""),
     "jobs wait": (steward(coord_queue_oldest_ready_seconds=700), "JobsWaitLong"),
@@ -161,6 +162,30 @@ def promtool(folder, groups, tests, every="1m"):
 def test_outages_of_several_clusters(tmp_path):
     rules = yaml.safe_load((ROOT / "deploy/prometheus/coord-alerts.yml").read_text())
     promtool(tmp_path, rules["groups"], [outage_test("cluster", OUTAGES)])
+
+
+def test_a_backup_must_be_checked_every_day(tmp_path):
+    (rule,) = (
+        rule
+        for group in yaml.safe_load((ROOT / "deploy/prometheus/coord-alerts.yml").read_text())[
+            "groups"
+        ]
+        for rule in group["rules"]
+        if rule["alert"] == "CoordBackupNotVerified"
+    )
+    checks = {"daily": f"0x24 {DAY_S + 3600}x23 {2 * DAY_S}x10", "once": "0x60", "never": "_x60"}
+    inputs = [
+        {"series": f'coord_backup_{metric}{{kind="continuous",cluster="{name}"}}', "values": values}
+        for name, checked in checks.items()
+        for metric, values in (
+            ("timestamp_seconds", "0+3600x60"),
+            ("check_timestamp_seconds", checked),
+        )
+    ]
+    query = 'group by (cluster) (ALERTS{alertstate="firing"})'
+    test = query_test("checks", inputs, query, {'{cluster="once"}': 1, '{cluster="never"}': 1})
+    test["interval"], test["promql_expr_test"][0]["eval_time"] = "1h", "47h"
+    promtool(tmp_path, [{"name": "backup", "rules": [rule]}], [test], every="1h")
 
 
 @needs_helm

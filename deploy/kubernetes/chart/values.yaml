@@ -158,6 +158,8 @@ backup:
     url: ""  # such as s3://bucket/coord; default: a folder in the claim
     retention: 7d
     interval: 5s
+    verifySchedule: "17 3 * * *"  # a cron line in UTC; the alert expects a check every day
+    takeOver: false  # follow although another cluster has written to this place too
     keySecret: ""  # a secret whose entry `key` encrypts the backup
     envFrom: []  # credentials for the URL
     image: {}  # one with the package for the URL, such as s3fs
@@ -169,6 +171,8 @@ restore:
   from: ""  # a file in /backups, "continuous", or "survivor" for what that volume has
   until: ""  # for "continuous": a time such as 2026-03-01T14:02:59Z
   revision: ""  # or a revision, as a string
+  cluster: ""  # and the id of one, if several have written the backup
+  hold: false  # no job starts until `coord backup release`
   member: 0
   download: {}  # a container that fetches $(FILE) into /backups; default: the file is in backup.claim
 

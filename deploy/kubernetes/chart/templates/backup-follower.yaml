@@ -52,6 +52,9 @@ spec:
             {{- include "coord.backupArguments" . | nindent 12 }}
             - --retention={{ default "7d" $continuous.retention }}
             - --interval={{ default "5s" $continuous.interval }}
+            {{- if $continuous.takeOver }}
+            - --take-over
+            {{- end }}
           env:
             {{- include "coord.clientEnv" (list $ "root") | nindent 12 }}
           {{- with $settings.envFrom }}

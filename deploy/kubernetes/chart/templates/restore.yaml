@@ -54,8 +54,14 @@ spec:
         {{- with $restore.revision }}
         - --revision={{ . }}
         {{- end }}
+        {{- with $restore.cluster }}
+        - {{ print "--cluster=" . | quote }}
+        {{- end }}
         {{- else }}
         - data
+        {{- end }}
+        {{- if $restore.hold }}
+        - --hold
         {{- end }}
         {{- if and .Values.users.enabled (or $isFile $isContinuous) }}
         - --new-root-password-file=/etc/coord/password/root
