@@ -2,6 +2,7 @@
 
     python -m benchmarks.backup_drill         # a folder
     python -m benchmarks.backup_drill --s3    # moto on loopback; needs moto[server] and s3fs
+    python -m benchmarks.backup_drill --seeds 500    # what operators do; see backup_incidents.py
 
 Each restored store must have the hash that the cluster reports for that revision.
 """
@@ -16,12 +17,14 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
 
 import coord.aio
+from benchmarks.backup_incidents import Incident
 from coord.backup import replay
 from coord.backup.archive import Archive
 from coord.testing.local_cluster import LocalProcesses, free_base_port, started_cluster
@@ -149,12 +152,33 @@ async def saved_after(client: coord.aio.Client, revision: int) -> None:
         await anext(positions)
 
 
+def run_incidents(seeds: range) -> int:
+    """Run seeded incidents, and print what happened in them; return the number that failed."""
+    counts, failed = Counter[str](), 0
+    for seed in seeds:
+        with tempfile.TemporaryDirectory() as name:
+            incident = Incident(seed, Path(name))
+            try:
+                incident.run()
+            except (AssertionError, coord.CoordError) as error:
+                click.echo(f"seed {seed}: {error!r}")
+                failed += 1
+        counts += incident.counts
+    click.echo(", ".join(f"{count} {what}" for what, count in sorted(counts.items())))
+    click.echo(f"{len(seeds) - failed} of {len(seeds)} runs have kept the rules")
+    return failed
+
+
 def main() -> int:
     """Run the drill; the exit code is 1 if a hash differs, or the backup has a fault."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--s3", action="store_true")
     parser.add_argument("--restores", type=int, default=200)
+    parser.add_argument("--seeds", type=int, help="run so many seeded incidents instead")
+    parser.add_argument("--first-seed", type=int, default=0)
     options = parser.parse_args()
+    if options.seeds:
+        return min(run_incidents(range(options.first_seed, options.first_seed + options.seeds)), 1)
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         storage = Bucket() if options.s3 else Folder(folder)

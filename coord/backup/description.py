@@ -151,9 +151,7 @@ class Listing:
             first_ms = max(record.first_unix_ms, promised_ms)
             starts = (span.start.unix_ms for span in self.spans if span.end.cluster == cluster)
             is_kept = max(record.first_unix_ms, self.ends.get(cluster, 0)) >= promised_ms
-            # Without a recorded retention, a follower of 0.4.0 may have deleted the start.
-            is_promised = record.first_unix_ms and is_kept and self.settings.retention_ms
-            if is_promised and not any(start <= first_ms for start in starts):
+            if record.first_unix_ms and is_kept and not any(start <= first_ms for start in starts):
                 yield f"the snapshot of cluster {cluster:016x} for {time_text(first_ms)} is missing"
             if not self.reaches(record.parent, record.parent_unix_ms):
                 yield missing_end(record.parent, record.parent_unix_ms)

@@ -118,7 +118,8 @@ def verify(archive: Archive, listing: Listing) -> Iterator[str]:
         replayed: bytes | None = None
         for snapshot, following in zip_longest(span.snapshots, span.snapshots[1:]):
             end = following or span.end
-            if max(snapshot.unix_ms + 1, end.unix_ms) <= listing.settings.accepted_unix_ms:
+            # The point that was accepted needs this one, unless the following has it.
+            if end.unix_ms - bool(following) < listing.settings.accepted_unix_ms:
                 continue
             logs = span.logs_after(snapshot, end.last)
             try:

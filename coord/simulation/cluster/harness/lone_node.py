@@ -134,9 +134,12 @@ class NoPeers:
 class LoneNode:
     """A one-member cluster that already serves."""
 
-    def __init__(self, **bounds: Any) -> None:
+    def __init__(
+        self, storage: InstantStorage | None = None, next_seq: int = 1, **bounds: Any
+    ) -> None:
+        """Start, from what `storage` has recovered; its writer then goes on at `next_seq`."""
         settings = NodeSettings(
-            cluster=CLUSTER,
+            cluster=bounds.pop("cluster", CLUSTER),
             node=NodeId(1),
             name="n1",
             client_address="tcp://h:1",
@@ -144,7 +147,7 @@ class LoneNode:
             **bounds,
         )
         self.clock = ManualClock()
-        self.storage = InstantStorage()
+        self.storage = storage or InstantStorage()
         self.clients = RecordingListener()
         self.reports: list[str] = []
         self.node = Node(
@@ -156,7 +159,7 @@ class LoneNode:
             lambda low, high: low,
             lambda event, fields: self.reports.append(event),
         )
-        self._next_seq = 1
+        self.next_seq = next_seq
         while not self.node.serves:
             self.clock.advance(settings.tick_ms)
             self.settle()
@@ -192,8 +195,8 @@ class LoneNode:
 
     def write(self, *ops: WriteOp) -> tuple[Reply, ...]:
         """Send the next numbered writes and return their replies."""
-        first_seq = self._next_seq
-        self._next_seq += len(ops)
+        first_seq = self.next_seq
+        self.next_seq += len(ops)
         frames = self.ask(WriteFrame(WRITER, first_seq, first_seq, ops))
         (reply,) = [frame for frame in frames if not isinstance(frame, HelloReply)]
         assert isinstance(reply, WriteReply), reply

@@ -1,8 +1,10 @@
 """A cluster refuses growth before its memory runs out, and a backlog can still drain."""
 
+import random
 from pathlib import Path
 from typing import Any
 
+import attrs
 import pytest
 
 from coord import ops
@@ -97,6 +99,12 @@ def test_growth_is_refused_and_returns_after_a_delete(level: int) -> None:
     cluster.pass_ms(300)
     assert cluster.writes(Put(b"again", VALUE))
     assert cluster.node.parts.applying.has_budgets is (level == FEATURE_LEVEL)
+
+
+def test_new_values_go_to_the_disk_without_an_alarm() -> None:
+    cluster = Cluster(attrs.evolve(PLAN, full_bytes=4 * MIB, exhausted_bytes=6 * MIB))
+    put = Put(b"doc/", random.Random(1).randbytes(8_000), sequence=True)
+    assert all(cluster.writes(Txn((), (put,) * 20)) for _ in range(100))
 
 
 @pytest.mark.parametrize(

@@ -183,3 +183,19 @@ def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
     assert not saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS), "there is a pause"
     saving.replay.tick(now_ms + 10 * TICK_MS)
     assert saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS)
+
+
+def test_a_snapshot_is_tried_on_a_full_disk_although_not_all_keys_would_fit() -> None:
+    storage, store = InstantStorage(), _store(4_000)
+    saving = _snapshotter(storage, disk_reserve_bytes=800_000)
+    saving.all_read_packed = saving.all_read_parts = True
+    for index in (1, 2):
+        saving.want(LogIndex(index))
+        assert saving.maybe_start(store, LogIndex(index), _TERM, _MEMBERS)
+        _finish(saving)
+        (saved,) = storage.poll()
+        assert isinstance(saved, SnapshotSaved)
+        saving.saved(saved)
+        storage.free, saving.is_short_of_space = 400_000, True
+        frame = WriteFrame(INTERNAL_WRITER, 0, 1, (DeleteRange(b"k%04d" % index),))
+        store.apply(index + 1, Batch(0, (frame,)))
