@@ -2,15 +2,20 @@
 
 Keys are written in the order of their revisions, and those of one revision together. Programs
 compare revisions: to order signals and waiters, and to tell that an index entry belongs to a job.
+Each job space that the prefix touches is held until the last key is written.
 """
 
 import re
 from collections.abc import Iterable, Iterator
 from itertools import groupby
+from struct import Struct
 
 import attrs
+from msgspec.structs import replace
 
 from coord.auth.places import is_system
+from coord.backup.job_spaces import JOB_KEY, JobSpaces, value_with_attempts
+from coord.backup.scratch import ScratchFile
 from coord.client import ops
 from coord.client.blocking import Client
 from coord.errors import ErrorCode, NotDone, Refused
@@ -20,18 +25,19 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Txn, TxnReply
 from coord.store.blocks import KeyRows, OriginRows, UndoRows
 from coord.store.blockstream import BlockReader
+from coord.workers.jobs import holds
 from coord.workers.jobs.keys import KeyLayout
 
 _PAGE_KEYS = 1_000
 _TXN_KEYS = 256
 _TXN_BYTES = 256 * KIB  # and one more key, which must still fit into a request
-_JOB_KEY = re.compile(
-    rb"(?P<queue>(?P<space>.*)queue/[^/]+/)(?:ready|later|parked|done|dead|held/.+)/"
-    rb"(?P<item>[0-9a-f]{21})"
-)
+_PLACE = Struct("<QI")
 
 _Saved = dict[bytes, KeyValue]
-"""By the name to write; for a claimed key, that is the one it was claimed from."""
+"""By the name to write; for a claimed key, that is the one it was claimed from.
+
+Each value is only the _PLACE of the real one in a scratch file.
+"""
 
 
 @attrs.define
@@ -57,12 +63,13 @@ def copy_prefix(
     rewind: bool,
     dry_run: bool,
     is_same_cluster: bool,
+    holds_spaces: bool = True,
 ) -> Copied:
     """Write the keys that begin with `prefix` and are missing.
 
     A claim cannot be recreated, so a claimed key counts under the name it was claimed from, unless
     it is still claimed. Users and roles are left out. The keys go in many transactions: after an
-    error, some are written, and the call can be repeated.
+    error, some are written, their job spaces stay held, and the call can be repeated.
 
     Args:
         snapshot: its chunks.
@@ -72,20 +79,38 @@ def copy_prefix(
         rewind: do that, and delete the keys that the snapshot does not have.
         dry_run: only count.
         is_same_cluster: if not, all leases count as ended and all keys as changed.
+        holds_spaces: False lets workers run meanwhile, except for a rewind.
 
     Raises:
-        NotDone: the copy would leave jobs inconsistent; nothing was written.
+        NotDone: the copy would leave jobs inconsistent, or a worker runs; nothing was written.
     """
-    saved, copied = _saved_keys(snapshot, prefix), Copied()
+    values, spaces = ScratchFile(), JobSpaces()
+    saved, copied = _saved_keys(snapshot, prefix, values, spaces), Copied()
     if not saved:  # a mistyped prefix or time must delete nothing
         return copied
     live = dict(_live_revisions(client, prefix))
+    spaces.found.update(job["space"] for job in _jobs(live))
+    touched = [
+        KeyLayout(space)
+        for space in sorted(spaces.found)
+        if space.startswith(prefix) or (space and prefix.startswith(space))
+    ]
+    touched += {KeyLayout(b"") for job in _jobs(saved) if prefix and not job["space"]}
+    own_holds = tuple(places.holds for places in touched)
+    saved = {key: kv for key, kv in saved.items() if not key.startswith(own_holds)}
     if rewind:
-        _check_job_spaces(client, prefix, [*saved, *live], dry_run)
-    else:
-        for key in _moved_jobs(client, prefix, saved):
-            del saved[key]
-            copied.moved += 1
+        _check_whole_spaces(prefix, [*saved, *live])
+    moved = [] if rewind else _moved_jobs(client, prefix, saved)
+    held = touched if (holds_spaces or rewind) and not dry_run else []
+    if held:
+        _hold(client, held, prefix, rewind)
+        if is_same_cluster:
+            _end_sessions(client, spaces, held)
+        # Workers may have changed something until now.
+        live = dict(_live_revisions(client, prefix))
+        moved = [] if rewind else _moved_jobs(client, prefix, saved)
+    live = {key: revision for key, revision in live.items() if not key.startswith(own_holds)}
+    copied.moved = len([saved.pop(key) for key in moved])
     copied.expired = _drop_expired(client if is_same_cluster else None, saved)
     if rewind:
         newer = sorted(live.keys() - saved.keys() - {kv.key for kv in saved.values()})
@@ -98,15 +123,51 @@ def copy_prefix(
         if (is_unchanged and is_same_cluster) if replaces else some.keys() <= live.keys():
             copied.existing += len(some)
         else:
-            _write(client, some, copied, replaces=replaces, dry_run=dry_run)
+            loaded = {key: _loaded(key, kv, values) for key, kv in some.items()}
+            _write(client, loaded, copied, replaces=replaces, dry_run=dry_run)
+    if held:
+        client.txn(success=[ops.delete(places.holds + holds.COPY + prefix) for places in held])
     return copied
+
+
+def _hold(client: Client, spaces: list[KeyLayout], prefix: bytes, rewind: bool) -> None:
+    """Hold all these spaces, or none."""
+    steps = [holds.holding(places, holds.COPY + prefix) for places in spaces]
+    conditions = [each for step in steps for each in step.compare]
+    puts = [each for step in steps for each in step.success]
+    if client.txn(conditions, puts).succeeded:
+        return
+    workers = (key for places in spaces for key, _ in _live_revisions(client, places.workers))
+    other = "" if rewind else " If no job depends on these keys, use --no-hold."
+    raise NotDone(
+        f"nothing was copied: stop all workers first; {_text(next(workers, b'one'))} is running. "
+        f"Workers that start during the copy wait for its end.{other}"
+    )
+
+
+def _end_sessions(client: Client, spaces: JobSpaces, held: list[KeyLayout]) -> None:
+    """End the sessions of the saved workers: one may be frozen, and unaware of a delete."""
+    for lease, space in spaces.sessions.items():
+        if KeyLayout(space) in held:
+            try:
+                client.revoke(lease)
+            except Refused as error:
+                if error.code is not ErrorCode.LEASE_NOT_FOUND:
+                    raise
+
+
+def _loaded(key: bytes, kv: KeyValue, values: ScratchFile) -> KeyValue:
+    kv = replace(kv, value=values.read(*_PLACE.unpack(kv.value)))
+    return replace(kv, value=value_with_attempts(key, kv))
 
 
 def _is_internal(key: bytes) -> bool:
     return is_system(key) or key.startswith(backup_position.PREFIX)
 
 
-def _saved_keys(snapshot: Iterable[bytes], prefix: bytes) -> _Saved:
+def _saved_keys(
+    snapshot: Iterable[bytes], prefix: bytes, values: ScratchFile, spaces: JobSpaces
+) -> _Saved:
     reader = BlockReader()
     origins: dict[bytes, bytes] = {}
     saved: _Saved = {}
@@ -116,11 +177,12 @@ def _saved_keys(snapshot: Iterable[bytes], prefix: bytes) -> _Saved:
         if isinstance(block, OriginRows):
             origins.update(block.rows)
         for kv in block.rows if isinstance(block, KeyRows) else ():
+            spaces.look_at(kv)
             key = origins.get(kv.key, kv.key)
             # A key that was written under the old name of a claimed one is newer.
             is_newest = key == kv.key or key not in saved
             if is_newest and key.startswith(prefix) and not _is_internal(key):
-                saved[key] = kv
+                saved[key] = replace(kv, value=_PLACE.pack(values.append(kv.value), len(kv.value)))
     return saved
 
 
@@ -135,7 +197,7 @@ def _live_revisions(client: Client, prefix: bytes) -> Iterator[tuple[bytes, int]
 
 
 def _jobs(keys: Iterable[bytes]) -> Iterator[re.Match[bytes]]:
-    return filter(None, map(_JOB_KEY.fullmatch, keys))
+    return filter(None, map(JOB_KEY.fullmatch, keys))
 
 
 def _moved_jobs(client: Client, prefix: bytes, saved: _Saved) -> list[bytes]:
@@ -157,14 +219,11 @@ def _moved_jobs(client: Client, prefix: bytes, saved: _Saved) -> list[bytes]:
     return sorted(moved)
 
 
-def _check_job_spaces(client: Client, prefix: bytes, keys: Iterable[bytes], dry_run: bool) -> None:
-    """Refuse to rewind a part of a job space, or one that workers are changing."""
+def _check_whole_spaces(prefix: bytes, keys: Iterable[bytes]) -> None:
+    """Refuse to rewind a part of a job space."""
     for space in {job["space"] for job in _jobs(keys)}:
         if not space.startswith(prefix):
             raise NotDone(f"jobs have keys outside their queue; rewind --prefix {_text(space)}")
-        worker = next(_live_revisions(client, KeyLayout(space).workers), None)
-        if worker is not None and not dry_run:
-            raise NotDone(f"stop all workers before --rewind; {_text(worker[0])} is running")
 
 
 def _text(key: bytes) -> str:
@@ -194,7 +253,7 @@ def _transactions(saved: _Saved) -> Iterator[_Saved]:
                 yield some
                 some, size_bytes = {}, 0
             kv = some[key] = saved[key]
-            size_bytes += 2 * len(key) + len(kv.key) + len(kv.value)
+            size_bytes += 2 * len(key) + len(kv.key) + _PLACE.unpack(kv.value)[1]
         yield some
 
 

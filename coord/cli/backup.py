@@ -25,9 +25,11 @@ from coord.cli.backup_source import (
 )
 from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import Corruption, MaybeDone, Unavailable
+from coord.errors import Corruption, ErrorCode, MaybeDone, Unavailable
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
+from coord.workers.jobs.holds import RESTORE, hold_text
+from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 
 _RETRY_MS = 1_000
 _DAY_MS = 86_400_000
@@ -98,17 +100,28 @@ def follow(
     click.get_current_context().call_on_close(echo.finish)
     follower = Follower(client, archive, Wishes(retention_ms, take_over, accept_loss), report)
     if once:
-        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {archive.place}")
+        click.echo(f"saved up to {time_text(_step(follower))} in {archive.place}")
         if follower.fork:
             raise Corruption(f"{archive.place} has a second writer: {follower.fork}")
         return
     while True:
         try:
-            follower.step()
+            _step(follower)
             time.sleep(interval_ms / 1000)
         except (Unavailable, MaybeDone) as error:
             report("backup interrupted", {"reason": str(error)})
             time.sleep(max(interval_ms, _RETRY_MS) / 1000)
+
+
+def _step(follower: Follower) -> int:
+    """Return up to when it has saved; name the step that helps if the cluster is too old."""
+    try:
+        return follower.step().unix_ms
+    except coord.Refused as error:
+        if error.code is not ErrorCode.NOT_SUPPORTED:
+            raise
+        helps = "upgrade the members; for the embedded store, run `coord embedded stop`"
+        raise coord.Refused(f"{error}; {helps}", error.code) from None
 
 
 @backup.command(name="status")
@@ -200,6 +213,11 @@ def verify(
     is_flag=True,
     help="Allow a cluster that is not in the backup. Keys with a lease are then left out.",
 )
+@click.option(
+    "--no-hold",
+    is_flag=True,
+    help="Copy into a job space while its workers run. They may act on a part of the keys.",
+)
 @click.option("--dry-run", is_flag=True, help="Only count the keys.")
 @write_out()
 @with_client
@@ -214,6 +232,7 @@ def copy(
     overwrite: bool,
     rewind: bool,
     other_cluster: bool,
+    no_hold: bool,
     dry_run: bool,
     form: Format,
 ) -> None:
@@ -221,6 +240,9 @@ def copy(
 
     To undo a delete, choose a point before it with --until or --revision. The keys get new
     revisions, and only --rewind deletes any. An interrupted copy can be repeated.
+
+    A copy into a job space is refused while one of its workers runs. Workers that start meanwhile
+    wait until the copy is complete, also if it is killed and repeated.
 
     \b
     Example:
@@ -247,6 +269,7 @@ def copy(
         rewind=rewind,
         dry_run=dry_run,
         is_same_cluster=is_known,
+        holds_spaces=not no_hold,
     )
     if not any(attrs.astuple(copied)):
         raise coord.NotDone(
@@ -262,6 +285,30 @@ def copy(
     if rewind:
         text += f", {copied.deleted} newer keys {'to delete' if dry_run else 'deleted'}"
     _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
+
+
+@backup.command(name="release")
+@click.option(
+    "--space", type=BYTES, default=SPACE_DEFAULT.decode(), envvar="COORD_SPACE", show_default=True,
+    help="The prefix of the job space.",
+)  # fmt: skip
+@click.option("--force", is_flag=True, help="Also end the hold of a copy that has not finished.")
+@with_client
+def release(client: coord.Client, space: bytes, force: bool) -> None:
+    """Let workers enter a job space that `coord snapshot restore --hold` has held.
+
+    \b
+    Example:
+        coord backup release
+    """
+    places = KeyLayout(space)
+    key = places.holds if force else places.holds + RESTORE
+    deleted = client.delete(key, prefix=force).deleted
+    if left := client.get(places.holds, prefix=True, limit=1).kvs:
+        why = hold_text(places, left[0].key)
+        raise coord.NotDone(f"the space is still held: {why}, or give it up with --force")
+    name = space.decode(errors="replace")
+    click.echo(f"released {name}" if deleted else f"{name} is not held")
 
 
 def _print(fields: Mapping[str, object], text: str, form: Format) -> None:

@@ -1,14 +1,20 @@
-"""`coord embedded`: show or stop the embedded store."""
+"""`coord embedded`: show, stop or restore the embedded store."""
 
 import contextlib
 import os
+import shutil
 import signal
+import time
+from typing import Any
 
 import click
 
+from coord.cli import snapshot
+from coord.cli.backup_source import PathOrUrl, point_options
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.client.embedded import EmbeddedPlace, place_of
-from coord.errors import MaybeDone
+from coord.client.embedded import NAME, EmbeddedPlace, place_of
+from coord.errors import MaybeDone, NotDone
+from coord.process.directory_sync import sync_directory_at
 from coord.process.exits import wait_for_exit
 
 STOP_S = 10.0
@@ -16,7 +22,7 @@ STOP_S = 10.0
 
 @click.group(name="embedded")
 def embedded() -> None:
-    """Show or stop the embedded store of this machine.
+    """Show, stop or restore the embedded store of this machine.
 
     Programs that name no endpoint share this store. The first of them starts it, and it keeps
     running. Its data are kept when it is stopped.
@@ -67,6 +73,59 @@ def stop() -> None:
         return
     _end(pid)
     click.echo(f"stopped process {pid}")
+
+
+@embedded.command(name="restore")
+@click.argument("source", required=False, type=PathOrUrl(exists=True, allow_dash=True))
+@click.option("--salvage", is_flag=True, help="Keep what is readable in its own damaged folder.")
+@click.option(
+    "--hold", is_flag=True, help="Let no worker start a job until `coord backup release`."
+)
+@point_options
+def restore(source: str | None, salvage: bool, **options: Any) -> None:
+    """Replace the data of the embedded store by a backup, or salvage them.
+
+    SOURCE is a file of `coord snapshot save`, or the place of `coord backup follow`. Stop the
+    programs that use the store first. The old data are kept beside the new ones, and stay in place
+    if the restore fails.
+
+    \b
+    Example:
+        coord embedded restore /var/backups/embedded.snap
+    """
+    import fcntl  # not on Windows, which has no embedded store
+
+    if salvage == (source is not None):
+        raise click.UsageError("give a backup to restore, or --salvage")
+    place = place_of(os.environ)
+    data, new = place.home / "data", place.home / "restored"
+    if salvage and not data.is_dir():
+        raise NotDone(f"{data} is missing, so there is nothing to salvage")
+    if (pid := running_pid(place)) is not None:
+        _end(pid)
+    # With the lock, no program starts the store meanwhile.
+    with open(os.open(place.home / "lock", os.O_RDWR | os.O_CREAT, 0o600), "r+") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise NotDone("a program has started the store again; stop it first") from None
+        lock.truncate(0)
+        shutil.rmtree(new, ignore_errors=True)  # of a restore that was killed
+        click.get_current_context().invoke(
+            snapshot.restore,
+            source=source or str(data),
+            name=NAME,
+            data_dir=new,
+            initial_cluster=f"{NAME}={place.peer_address}",
+            salvage=salvage,
+            **options,
+        )
+        if data.exists():
+            aside = place.home / f"before-{time.time_ns() // 1_000_000}"
+            click.echo(f"the old data are kept in {data.rename(aside)}")
+        new.rename(data)
+        sync_directory_at(place.home)
+    click.echo(f"restored {data}; the next program starts the store")
 
 
 def running_pid(place: EmbeddedPlace) -> int | None:

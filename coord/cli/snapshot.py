@@ -1,8 +1,11 @@
 """`coord snapshot`: save the store, inspect a snapshot, create a cluster from it."""
 
 import contextlib
+import os
+import shlex
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from pathlib import Path
 
 import click
@@ -152,12 +155,18 @@ def status(file: Path, form: Format) -> None:
 @click.option(
     "--salvage",
     is_flag=True,
-    help="FILE is a damaged data folder: take everything up to the first lost entry.",
+    help="FILE is a damaged data folder: take everything up to the first lost entry, without the "
+    "keys of damaged blocks.",
 )
 @click.option(
     "--new-root-password-file",
     metavar="FILE",
     help="Set the password of root to the one in this file, if it is lost.",
+)
+@click.option(
+    "--hold",
+    is_flag=True,
+    help="Let no worker start a job or be the steward until `coord backup release`.",
 )
 @point_options
 def restore(
@@ -169,6 +178,7 @@ def restore(
     bump_revision: int | None,
     majority_lost: bool,
     salvage: bool,
+    hold: bool,
     new_root_password_file: str | None,
     until: str | None,
     revision: int | None,
@@ -210,7 +220,7 @@ def restore(
     members = parse_initial_cluster(initial_cluster)
     config = _config(name, data_dir, members, cluster_token)
     file, offline = Path(source), None
-    pieces: Iterator[bytes]
+    pieces: Callable[[], Iterator[bytes]]
     # Beside the data: a container may have no other place to write.
     scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
     if is_continuous(source):
@@ -219,7 +229,8 @@ def restore(
         archive = open_archive(source, encryption_key_file)
         point = restore_point(archive, until, revision, cluster, scratch=scratch)
         click.echo(f"restoring {point_text(point)}")
-        pieces, index = point.store.snapshot(has_history=False), int(point.store.applied_index)
+        pieces = partial(point.store.snapshot, has_history=False)
+        index = int(point.store.applied_index)
         revision = point.highest_revision
         lineage = point.lineage(cluster_token)
     elif (until, revision, cluster) != (None, None, None):
@@ -229,7 +240,7 @@ def restore(
     elif not file.is_dir():
         backup = click.get_current_context().with_resource(open_backup(file, scratch))
         found = _survey(file, pieces_of(backup), cluster_token)
-        pieces, revision, index = pieces_of(backup), found.revision, found.applied_index
+        pieces, revision, index = partial(pieces_of, backup), found.revision, found.applied_index
         lineage = found.lineage
     else:
         offline = read_folder(file, salvage)
@@ -237,7 +248,7 @@ def restore(
         if not majority_lost and (offline.voters or not salvage):
             check_alone(offline, file)
         store = offline.store
-        pieces = store.snapshot(has_history=False)
+        pieces = partial(store.snapshot, has_history=False)
         revision, index = int(store.revision), offline.last_index
         lineage = offline.lineage if offline.token in ("", cluster_token) else 0
     # Files of version 0.1.0 do not contain the cluster id; it is derived from names and token.
@@ -245,7 +256,8 @@ def restore(
     values = {}
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
-    chunks = restarted(pieces, bump_revision or REVISION_BUMP, values)
+    holds, sessions = _holds(pieces()) if hold else ({}, ())
+    chunks = restarted(pieces(), bump_revision or REVISION_BUMP, values, holds, sessions)
     now_ms = unix_ms()
     lowest = 0 if bump_revision else start_revision(revision, now_ms)
     try:
@@ -256,6 +268,7 @@ def restore(
         raise coord.CoordError(f"{data_dir}: {error}") from error
     start = revision + bump_revision if bump_revision else f"{lowest} or above"
     click.echo(f"{name} starts at revision {start} in {data_dir}")
+    click.echo("".join(f"{text}\n" for text in holds.values()), nl=False)
     if lowest != clock_revision(now_ms):
         why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
         risk = "revisions can go back if the cluster was restored since this backup was saved"
@@ -264,6 +277,19 @@ def restore(
         click.echo(what_is_lost(offline))
     if offline is not None and (majority_lost or not salvage):
         click.echo(what_is_taken(offline))
+
+
+def _holds(pieces: Iterator[bytes]) -> tuple[dict[bytes, str], Collection[int]]:
+    """Return the keys that hold all job spaces with a line for each, and the workers' leases."""
+    from coord.backup.job_spaces import spaces_of  # slow to import
+    from coord.workers.jobs.holds import RESTORE
+    from coord.workers.jobs.keys import KeyLayout
+
+    spaces, holds = spaces_of(pieces), {}
+    for space in sorted(spaces.found):
+        release = shlex.join(["coord", "backup", "release", "--space", os.fsdecode(space)])
+        holds[KeyLayout(space).holds + RESTORE] = f"jobs are held until `{release}`"
+    return holds, spaces.sessions
 
 
 def _config(name: str, data_dir: Path, members: dict[str, str], token: str) -> NodeConfig:

@@ -79,6 +79,12 @@ def _backup(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
             f"read its log. `coord get --prefix {backup_position.PREFIX.decode()}` lists all; "
             "delete the key of one that is no longer wanted",
         )
+    if newest.backup_faults:
+        yield warning(
+            "backup",
+            "the last check of a continuous backup has failed: `coord backup verify PLACE "
+            "--publish` names the faults, and the step that ends them",
+        )
 
 
 def own_statuses(members: Iterable[Member]) -> list[StatusReply]:
@@ -409,7 +415,11 @@ def _versions(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Ite
     """Yield a finding about members that a rolling update has not reached yet."""
     versions = {state.name: state.version for state in listed if state.version}
     versions |= {status.name: status.version for status in ours}
-    yield from version_findings("members", versions)
+    addresses = [member.client for status in ours for member in status.members]
+    is_local = len(addresses) == 1 and addresses[0].startswith("ipc://")
+    for each in version_findings("members", versions):
+        restart = "; `coord embedded stop` lets the next program start the embedded store anew"
+        yield note(each.about, each.text + restart) if is_local else each
 
 
 def version_findings(who: str, versions: Mapping[str, str]) -> Iterator[Finding]:

@@ -647,6 +647,8 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     machine: MachineStatus = MachineStatus()
     backup_unix_ms: int = 0
     """Up to when the slowest continuous backup has saved everything; 0: there is none."""
+    backup_faults: int = 0
+    """What the last checks of the continuous backups have found."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):

@@ -9,14 +9,14 @@ A file cannot tell what happened after it was saved, including other restores. S
 from the wall clock, which advances faster than any cluster: see clock_revision.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 import attrs
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
-from coord.protocol.model import Cause
+from coord.protocol.model import Cause, KeyValue
 from coord.store.blocks import (
     UNDO_CAUSE_SHIFT,
     UNDO_DELETE,
@@ -160,7 +160,11 @@ def renumbered(pieces: Iterable[bytes], revision: int, index: int) -> Iterator[b
 
 
 def restarted(
-    pieces: Iterable[bytes], bump: int = REVISION_BUMP, values: Mapping[bytes, bytes] | None = None
+    pieces: Iterable[bytes],
+    bump: int = REVISION_BUMP,
+    values: Mapping[bytes, bytes] | None = None,
+    added: Iterable[bytes] = (),
+    ended_leases: Container[int] = (),
 ) -> Iterator[bytes]:
     """Convert a snapshot for a new cluster, chunk by chunk.
 
@@ -168,6 +172,8 @@ def restarted(
         pieces: pieces of the saved snapshot, of any size.
         bump: added to the revision; at least 1.
         values: new values for some of its keys.
+        added: keys to create with an empty value, unless they exist.
+        ended_leases: these expire with the first entry of the new cluster.
 
     Yields:
         Chunks of the new snapshot, which are valid only after the iteration has ended.
@@ -180,19 +186,41 @@ def restarted(
     values = dict(values or {})
     reader, writer = BlockReader(), BlockWriter()
     unused = _FIRST_KEY
-    for piece in pieces:
-        for block in reader.feed(piece):
-            if type(block) is KeyRows:
-                if not values.keys().isdisjoint(kv.key for kv in block.rows):
-                    rows = [replace(kv, value=values.pop(kv.key, kv.value)) for kv in block.rows]
-                    block = KeyRows(rows)
-                unused = _unused_after(block, unused)
-            yield from (writer.encode(kept) for kept in _kept(block, bump))
+    for block in _with_keys((each for piece in pieces for each in reader.feed(piece)), added):
+        if type(block) is LeaseRows and ended_leases:
+            block = LeaseRows(
+                [
+                    replace(row, deadline_ms=0) if row.lease in ended_leases else row
+                    for row in block.rows
+                ]
+            )
+        elif type(block) is KeyRows:
+            if not values.keys().isdisjoint(kv.key for kv in block.rows):
+                rows = [replace(kv, value=values.pop(kv.key, kv.value)) for kv in block.rows]
+                block = KeyRows(rows)
+            unused = _unused_after(block, unused)
+        yield from (writer.encode(kept) for kept in _kept(block, bump))
     reader.finish()
     if values:
         raise error_from(ErrorCode.KEY_NOT_FOUND)
     yield writer.encode(UndoRows([nothing_deleted(unused)]))
     yield writer.encode(writer.end())
+
+
+def _with_keys(blocks: Iterable[Block], keys: Iterable[bytes]) -> Iterator[Block]:
+    """Insert empty keys among those of a snapshot, as if they had always been there."""
+    new = [KeyValue(key, b"", 1, 1, 1) for key in sorted(keys)]
+    for block in blocks:
+        if new and type(block) is KeyRows:
+            due = [kv for kv in new if kv.key <= block.rows[-1].key]
+            del new[: len(due)]
+            by_key = {kv.key: kv for kv in (*due, *block.rows)}
+            yield KeyRows([by_key[key] for key in sorted(by_key)])
+            continue
+        if new and isinstance(block, UndoRows | End):
+            yield KeyRows(new)
+            new = []
+        yield block
 
 
 def _kept(block: Block, bump: int) -> list[Block]:

@@ -66,6 +66,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
     feature/FEATURE/NAME       a worker knows this feature, under its lease; see `features`
+    hold/WHY                   no worker may enter while such a key exists; see `holds`
     order/NAME                 an order to a living worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
     application/MODULE         the job functions of its last worker; see `functions`
@@ -488,6 +489,11 @@ class KeyLayout:
     def tombstones(self) -> bytes:
         """The prefix of the tombstones of workers whose leases have ended."""
         return self.features + b"@ended/"
+
+    @property
+    def holds(self) -> bytes:
+        """The prefix of the reasons why no worker may enter the space."""
+        return self.space + b"hold/"
 
     def order(self, worker: str) -> bytes:
         """Return the key for orders to a worker."""

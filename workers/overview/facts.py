@@ -14,6 +14,7 @@ from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.holds import read_holds
 from coord.workers.jobs.listing import first_jobs
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.order import line_key, order_limit
@@ -84,6 +85,7 @@ class Facts:
         quotas: the quotas, with their usage.
         relays: the last report on each outbox.
         protections: the roles that are outdated, and the protections that are off.
+        holds: why no worker may enter the space.
     """
 
     unix_ms: int
@@ -102,6 +104,7 @@ class Facts:
     relays: tuple[RelayReport, ...] = ()
     quotas: tuple[QuotaView, ...] = ()
     protections: tuple[Finding, ...] = ()
+    holds: tuple[str, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -135,6 +138,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             flows=await find_flow_findings(store),
             relays=(relays := await read_reports(store)),
             protections=await find_protection_findings(store, has_outbox=bool(relays)),
+            holds=await read_holds(store.client, store.places),
             runs=await read_run_health(store.site),
         )
     except CoordError as error:

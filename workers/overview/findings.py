@@ -33,6 +33,7 @@ def findings(facts: Facts) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [*cluster_findings(facts.members, facts.cluster), *_store(facts)]
     if facts.overview is not None:
+        found += [error("hold", f"no worker may enter: {why}") for why in facts.holds]
         found += _stewardship(facts, facts.overview)
         found += _workers(facts, facts.overview)
         for queue in facts.queues:

@@ -9,7 +9,7 @@ import structlog
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
-from coord.protocol.model import EventKind
+from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import read_all
@@ -17,6 +17,7 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waits import until_gone, while_kept
 from coord.workers.jobs.features import Feature, all_know, announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
+from coord.workers.jobs.holds import hold_text
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.losses import prune_tombstones, tombstone
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
@@ -65,9 +66,11 @@ class Registration:
         self._order = places.order(self._name)
         self._published = b""
         self._revision = 0
+        self._entered = (0, 0)
+        """The revision that created the entry, and one at which it existed."""
 
     async def enter(self) -> bool:
-        """Register; waits while a living worker has the same name, or is too old to work beside.
+        """Register; waits for a hold, a living worker of the same name, and one that is too old.
 
         Returns:
             True.
@@ -107,15 +110,23 @@ class Registration:
             features = announcing(self._places, self._name, self._session.lease)
             features.append(tombstone(self._places, self._name, self._session.lease))
             ours_already = ops.leased(self._key, "==", self._session.lease)
+            holds = ops.get(self._places.holds, prefix=True, limit=1)
             with session_ends():
                 reply = await self._client.txn(
-                    [ops.missing(self._key)],
+                    [ops.missing(self._key), ops.missing(self._places.holds, prefix=True)],
                     [put, *update, *features, ops.delete(self._order)],
-                    [ops.get(self._key), ops.txn([ours_already], [put, update[0]])],
+                    [ops.get(self._key), ops.txn([ours_already], [put, update[0]]), holds],
                 )
             found = None if reply.succeeded else reply.replies[0]
             assert found is None or isinstance(found, RangeReply)
+            if found is not None and not found.kvs:
+                held = reply.replies[2]
+                assert isinstance(held, RangeReply)
+                await self._outlive_hold(held.kvs[0], reply.revision)
+                continue
             if found is None or found.kvs[0].lease == self._session.lease:
+                created = reply.revision if found is None else found.kvs[0].create_revision
+                self._entered = (created, reply.revision)
                 self._published, self._functions_key, self._revision = (
                     ours,
                     functions_key,
@@ -129,6 +140,26 @@ class Registration:
             )
             gone = until_gone(self._client, self._key, found.kvs[0].create_revision, reply.revision)
             await while_kept(self._session, gone)
+
+    async def _outlive_hold(self, hold: KeyValue, revision: int) -> None:
+        why = hold_text(self._places, hold.key)
+        log.warning("the space is held; taking no jobs", worker=self._name, reason=why)
+        gone = until_gone(self._client, hold.key, hold.create_revision, revision)
+        await while_kept(self._session, gone)
+
+    async def fail_when_deleted(self) -> None:
+        """Wait until the entry is gone. Without it, a hold would not know of this worker.
+
+        Raises:
+            SessionLost: it is gone.
+        """
+        while True:
+            try:
+                await until_gone(self._client, self._key, *self._entered)
+            except (Unavailable, MaybeDone):
+                await asyncio.sleep(RETRY_S)  # `follow_commands` logs the same outage
+            else:
+                raise SessionLost
 
     async def run(self) -> None:
         """Update the entry when it has changed, until cancelled.

@@ -280,6 +280,7 @@ class WorkerSession:
         yield self._elections.run_for_waker()
         yield registration.follow_commands()
         yield registration.run()
+        yield registration.fail_when_deleted()
         if self._statistics is not None:
             yield self._statistics.run(self._places)
 

@@ -63,4 +63,5 @@ def describe(
         standing_ms=round(standing_ms),
         machine=vitals.describe(now_ms),
         backup_unix_ms=vitals.backup_unix_ms,
+        backup_faults=sum(each.faults for each in vitals.backup_checks),
     )

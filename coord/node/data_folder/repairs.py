@@ -53,6 +53,11 @@ def _damage_text(config: NodeConfig, damage: Exception, is_alone: bool, rescue: 
     restore += ["--data-dir", folder, "--initial-cluster", f"{name}={config.advertise_peer}"]
     if config.cluster_token != _DEFAULT_TOKEN:
         restore += ["--cluster-token", "TOKEN"]  # a secret
+    if config.data_dir.with_name("node.log").exists() and config.data_dir.name == "data":
+        found += (
+            " For the embedded store, run `coord embedded restore BACKUP`, or `coord embedded "
+            "restore --salvage`. Otherwise:"
+        )
     return (
         f"{found} Restore a backup, or keep what is readable: `{shlex.join(['mv', folder, aside])} "
         f"&& {shlex.join(restore)}`. But if other members have joined, {replace_text(name)}"

@@ -1,15 +1,17 @@
 """A copy out of a snapshot keeps jobs and the order of revisions consistent."""
 
 from typing import Any
+from unittest.mock import ANY, Mock
 
 import pytest
 
 from coord.backup.prefix_copy import copy_prefix
 from coord.client import ops
 from coord.errors import NotDone
-from coord.protocol.requests import LeaseTimeToLive
+from coord.protocol.requests import Claim, LeaseGrant, LeaseRevoke, LeaseTimeToLive
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, decode_job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 
 
@@ -19,8 +21,11 @@ class Cluster(LocalCluster):
     def get(self, key, **options):
         return self.store.read(ops.get(key, **options))
 
-    def txn(self, success):
-        return self.write(ops.txn(success=success))
+    def txn(self, compare=(), success=()):
+        return self.write(ops.txn(compare, success))
+
+    def revoke(self, lease):
+        return self.write(LeaseRevoke(lease))
 
     def time_to_live(self, lease):
         return self.store.read(LeaseTimeToLive(lease))
@@ -57,6 +62,7 @@ async def test_a_rewind_leaves_no_trace_of_a_cancel_and_touches_nothing_else():
         (b"coord/", False, "two states"),
         (b"coord/queue/mail/", True, "outside their queue"),
         (b"", True, "stop all workers"),
+        (b"coord/limit/", False, "stop all workers"),
     ],
 )
 @in_loop
@@ -78,13 +84,40 @@ async def test_a_deleted_queue_returns_without_the_jobs_that_have_ended():
     assert (copied.written, copied.moved, cluster.values()) == (1, 1, before)
 
 
+@in_loop
+async def test_a_killed_copy_leaves_the_space_held_until_it_is_repeated(monkeypatch):
+    cluster, snapshot, before = await one_of_two_cancelled()
+    cluster.write(ops.delete(b"coord/", prefix=True))
+    with monkeypatch.context() as patched:
+        patched.setattr("coord.backup.prefix_copy._write", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            cluster.copy(snapshot)
+    assert list(cluster.values()) == [b"coord/hold/copy/coord/"]
+    cluster.copy(snapshot, rewind=True)
+    assert cluster.values() == before
+
+
+@in_loop
+async def test_a_running_job_returns_with_its_attempt_counted():
+    cluster = Cluster()
+    job = await JobStore(cluster.client()).enqueue("mail", Job("f", attempts_max=1))
+    keys = KeyLayout().queue("mail")
+    cluster.write(LeaseGrant(60_000, 1))
+    cluster.write(Claim(keys.ready, keys.held_by("w"), 1))
+    snapshot = list(cluster.store.snapshot())
+    cluster.write(ops.delete(b"coord/", prefix=True))
+    cluster.copy(snapshot, rewind=True)
+    found = decode_job(cluster.values()[keys.ready + job.item.encode()])
+    assert found == Job("f", attempts_max=1, tries=1, lost=1, created_unix_ms=ANY)
+
+
 @pytest.mark.parametrize(("deleted", "rewind"), [("abcd", False), ("abc", True)])
 def test_revisions_keep_their_order_and_equality(deleted, rewind):
     cluster = Cluster()
     for keys in ("c", "ad", "b"):
-        cluster.txn([ops.put(key) for key in keys])
+        cluster.txn(success=[ops.put(key) for key in keys])
     snapshot = list(cluster.store.snapshot())
-    cluster.txn([ops.delete(key) for key in deleted])
+    cluster.txn(success=[ops.delete(key) for key in deleted])
     cluster.copy(snapshot, b"", rewind)
     a, b, c, d = (kv.mod_revision for kv in cluster.get(b"", prefix=True).kvs)
     assert c < a == d < b

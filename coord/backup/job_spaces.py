@@ -1,0 +1,65 @@
+"""Finds the job spaces among the keys of a snapshot, so that they can be held."""
+
+import re
+from collections.abc import Iterable, Iterator
+
+import attrs
+from msgspec.structs import replace
+
+from coord.protocol.model import KeyValue
+from coord.store.blocks import KeyRows, UndoRows
+from coord.store.blockstream import BlockReader
+from coord.workers.jobs.job import decode_job, encode_job
+from coord.workers.jobs.keys import SPACE_DEFAULT
+from coord.workers.worker_registry import read_entry
+
+JOB_KEY = re.compile(
+    rb"(?P<queue>(?P<space>.*)queue/[^/]+/)(?:ready|later|parked|done|dead|held/.+)/"
+    rb"(?P<item>[0-9a-f]{21})"
+)
+_OF_WORKERS = re.compile(rb"(?P<space>.*)(?:(?P<entry>worker)|application)/[^/]+")
+
+
+@attrs.define
+class JobSpaces:
+    """The spaces that have jobs, or have had workers."""
+
+    found: set[bytes] = attrs.Factory(set)
+    sessions: dict[int, bytes] = attrs.Factory(dict)
+    """The space of each living worker, by its lease."""
+
+    def look_at(self, kv: KeyValue) -> None:
+        """Note the space of a key, if it shows one."""
+        if job := JOB_KEY.fullmatch(kv.key):
+            self.found.add(job["space"])
+        elif other := _OF_WORKERS.fullmatch(kv.key):
+            if other["entry"] and kv.lease and read_entry(kv.value):
+                self.sessions[kv.lease] = other["space"]
+                self.found.add(other["space"])
+            elif not other["entry"] and b'"functions":' in kv.value:
+                self.found.add(other["space"])
+
+
+def spaces_of(snapshot: Iterable[bytes]) -> JobSpaces:
+    """Return the job spaces of a plain snapshot, and the default one."""
+    spaces = JobSpaces({SPACE_DEFAULT})
+    for kv in _keys(snapshot):
+        spaces.look_at(kv)
+    return spaces
+
+
+def _keys(snapshot: Iterable[bytes]) -> Iterator[KeyValue]:
+    reader = BlockReader()
+    for block in (block for piece in snapshot for block in reader.feed(piece)):
+        if isinstance(block, UndoRows):
+            return
+        yield from block.rows if isinstance(block, KeyRows) else ()
+
+
+def value_with_attempts(key: bytes, kv: KeyValue) -> bytes:
+    """Return the value for a new key. A job then counts the attempts that the old key counted."""
+    match = JOB_KEY.fullmatch(key) if kv.claims else None
+    job = decode_job(kv.value) if match and not key.startswith(match["queue"] + b"done/") else None
+    if job is None:
+        return kv.value
+    return encode_job(replace(job, tries=job.tries + kv.claims, lost=job.lost + kv.claims))
