@@ -23,7 +23,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match
-from coord.workers.jobs.quota import quotas_over
+from coord.workers.jobs.quota import Quota, quotas_over
 from coord.workers.jobs.quota_usage import read_quotas
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers
@@ -85,7 +85,9 @@ async def _beyond_quotas(client: KeyStore, places: KeyLayout, condition: Conditi
         for leaf in leaves(condition)
         if isinstance(leaf, QueueSize) and leaf.place not in ("done", "dead")
     ]
-    quotas = (await read_quotas(client, places))[0] if sizes else {}
+    quotas: dict[str, Quota] = {}
+    with if_permitted():  # only a hint depends on them
+        quotas = (await read_quotas(client, places))[0] if sizes else {}
     beyond: dict[Leaf, str] = {
         leaf: f"quota {name} allows {quotas[name].max_jobs}"
         for leaf in sizes

@@ -1,11 +1,14 @@
 """Reads quotas, and measures their usage from the keys of the jobs: no counter can drift."""
 
+import functools
+import logging
+import os
 from collections.abc import Collection, Mapping
 
 import msgspec
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused
+from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import Range, RangeReply, Reply, SizeReply
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -24,9 +27,13 @@ from coord.workers.jobs.quota import (
 )
 from coord.workers.jobs.role_fallback import if_permitted
 
+UNREADABLE_VARIABLE = "COORD_UNREADABLE_QUOTAS"
+
 
 async def read_quotas(client: KeyStore, places: KeyLayout) -> tuple[dict[str, Quota], int]:
     """Return the quotas by name, and the revision of the read.
+
+    With COORD_UNREADABLE_QUOTAS=ignore, a user who may not read them finds none, at revision 0.
 
     Raises:
         Refused: the user may not read them, and so cannot know that there are none.
@@ -35,15 +42,40 @@ async def read_quotas(client: KeyStore, places: KeyLayout) -> tuple[dict[str, Qu
     try:
         reply = await client.get(prefix, prefix=True)
     except Refused as error:
-        if error.code is ErrorCode.PERMISSION_DENIED:
-            grant = f"coord role grant ROLE read --prefix {prefix.decode(errors='replace')}"
-            error.args = (f"{error}; whoever adds jobs must keep to the quotas: {grant}",)
-        raise
+        _ignore_or_raise(error, places.quotas)
+        return {}, 0
     return {
         kv.key.removeprefix(prefix).decode(errors="replace"): quota
         for kv in reply.kvs
         if (quota := decode_quota(kv.value))
     }, reply.revision
+
+
+def _ignore_or_raise(error: Refused, needed: bytes) -> None:
+    """Return, after a warning, only if this program was told to ignore unreadable quotas."""
+    if error.code is not ErrorCode.PERMISSION_DENIED:
+        raise error
+    grant = f"coord role grant ROLE read --prefix {needed.decode(errors='replace')}"
+    match os.environ.get(UNREADABLE_VARIABLE, "").strip().lower():
+        case "ignore":
+            _warn_once(
+                f"quotas do not apply to this program, because {UNREADABLE_VARIABLE} is ignore "
+                f"({error}); to apply them: {grant}"
+            )
+        case "" | "refuse":
+            error.args = (
+                f"{error}; whoever adds jobs must keep to the quotas: {grant}. "
+                f"To run without them, set {UNREADABLE_VARIABLE}=ignore",
+            )
+            raise error
+        case other:
+            detail = f"{UNREADABLE_VARIABLE} {other!r}: refuse or ignore"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION) from error
+
+
+@functools.lru_cache(maxsize=128)
+def _warn_once(text: str) -> None:
+    logging.getLogger("coord.workers").warning(text)
 
 
 async def read_views(
@@ -63,9 +95,17 @@ async def refuse_if_full(client: KeyStore, places: KeyLayout, queues: Collection
     """Raise QuotaExceeded if a quota over one of these queues is full."""
     quotas, _ = await read_quotas(client, places)
     over = {name: quotas[name] for queue in sorted(queues) for name in quotas_over(queue, quotas)}
-    for view in await with_each(list(over), lambda name: _view(client, places, name, over[name])):
-        if view.is_full:
-            raise QuotaExceeded(view.name, view.quota)
+
+    async def view(name: str) -> QuotaView | None:
+        try:
+            return await _view(client, places, name, over[name])
+        except Refused as error:
+            _ignore_or_raise(error, places.space)
+            return None
+
+    for each in await with_each(list(over), view):
+        if each and each.is_full:
+            raise QuotaExceeded(each.name, each.quota)
 
 
 async def _view(client: KeyStore, places: KeyLayout, name: str, quota: Quota) -> QuotaView:

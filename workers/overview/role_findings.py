@@ -12,6 +12,7 @@ from coord.client.auth import RoleInfo, UserInfo
 from coord.client.ops import prefix_end
 from coord.diagnostics.finding import Finding, error, note, warning
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.quota_usage import UNREADABLE_VARIABLE
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.role_renewal import Renewal, Standing, job_spaces, renewal
 
@@ -81,18 +82,22 @@ def role_findings(facts: RoleFacts, places: KeyLayout) -> Iterator[Finding]:
     for user in facts.users:
         if ROOT not in user.roles:
             permissions = [each for name in user.roles for each in granted.get(name, ())]
-            yield from _user(user.name, permissions, places)
+            yield from _user(user, permissions, places)
 
 
-def _user(name: str, permissions: Sequence[Permission], places: KeyLayout) -> Iterator[Finding]:
+def _user(
+    user: UserInfo, permissions: Sequence[Permission], places: KeyLayout
+) -> Iterator[Finding]:
     """Yield what a user lacks who may change jobs; ready-made roles lack nothing of it."""
     written = (span_of(e.key, e.range_end) for e in permissions if e.access is not Access.READ)
     if not any(low < prefix_end(places.queues) and places.queues < high for low, high in written):
         return
-    rights, about = Rights(permissions), f"user {name}"
+    rights, about = Rights(permissions), f"user {user.name}"
     if not rights.may_read(places.quotas, prefix_end(places.quotas)):
-        grant = f"coord role grant ROLE read --prefix {_text(places.quotas)}"
-        yield error(about, f"may not read the quotas, so it cannot add or run jobs; run {grant}")
+        role = shlex.quote(user.roles[0]) if len(user.roles) == 1 else "ROLE"
+        grant = f"coord role grant {role} read --prefix {shlex.quote(_text(places.quotas))}"
+        text = f"so it cannot add or run jobs, or ignores quotas with {UNREADABLE_VARIABLE}=ignore"
+        yield error(about, f"may not read the quotas, {text}; run {grant}")
     optional = (places.subscriptions, places.errors)
     if lacking := [_text(at) for at in optional if not rights.readable(at, prefix_end(at))]:
         text = "its changes of jobs are refused once, and sent again with less"
