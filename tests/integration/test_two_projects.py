@@ -22,6 +22,7 @@ if __name__ == "__main__":
     send_mail.enqueue()
 """
 WORKER = ("-m", "coord.cli", "worker", "start", "-A", "shop", "-c", "1", "--until-empty")
+SUBMIT = ("-m", "coord.cli", "job", "submit", "send_mail", "-A", "shop")
 WARNING = "shares its jobs with the project in"
 
 
@@ -52,7 +53,7 @@ def project(folder, arguments=""):
 def test_the_programs_and_workers_of_a_second_project_warn(tmp_path, run):
     first, second = project(tmp_path / "first"), project(tmp_path / "second")
     assert run(first, "shop.py") == ""
-    for arguments in (("shop.py",), WORKER):
+    for arguments in (("shop.py",), WORKER, SUBMIT):
         assert f"{second} {WARNING} {first}," in run(second, *arguments)
     assert WARNING not in run(first, *WORKER)
 

@@ -13,12 +13,13 @@ from attrs import frozen
 from click.core import ParameterSource
 
 from coord.client.ops import key_bytes
-from coord.client.settings import names_cluster
+from coord.client.settings import endpoints_from, names_cluster
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
+from coord.workers.facade.project import claim_space
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 from coord.workers.reconcile.reconciler import Collected, collecting
 
@@ -83,9 +84,17 @@ def job_space(command: Callable[..., Any]) -> Callable[..., Any]:
         if loaded and not names_cluster(given["endpoints"]):
             given["endpoints"] = ",".join(loaded.app.endpoints) or given["endpoints"]
         given |= {"app": app} if "app" in takes else {}
-        return command(*args, places=places_for(space, loaded and app), **given)
+        places = places_for(space, loaded and app)
+        if loaded and space is None and not endpoints_from(given["endpoints"], os.environ):
+            _warn_if_shared(loaded.app)
+        return command(*args, places=places, **given)
 
     return app_flag(space_option(run))
+
+
+def _warn_if_shared(app: App) -> None:
+    if warning := claim_space(app.places.space, app._declared_in):
+        click.echo(f"coord: {warning}", err=True)
 
 
 def load_named(path: str | None, *, is_needed: bool = False) -> LoadedApp | None:
