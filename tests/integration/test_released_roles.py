@@ -17,7 +17,17 @@ from coord.cli.main import main
 from coord.client.auth import permission
 from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster, wait_for
-from coord.workers import App, Job, Quota, QuotaExceeded
+from coord.workers import (
+    App,
+    Encryption,
+    Job,
+    JobId,
+    Pipeline,
+    Quota,
+    QuotaExceeded,
+    Stage,
+    listed,
+)
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -120,6 +130,55 @@ def test_programs_under_the_roles_of_0_4_work_and_are_protected(endpoints: str, 
     with working("blind", log) as blind:
         assert blind.wait(60)
     assert "grant ROLE read --prefix coord/quota/" in log.read_text()
+
+
+def test_a_role_without_the_quotas_goes_on_if_told_to_ignore_them(
+    endpoints: str, tmp_path, monkeypatch, caplog
+) -> None:
+    must("operator", "quota set space --max-jobs 1")
+    assert "coord role grant blind read --prefix coord/quota/" in run("root", "doctor").stdout
+    with App(user="blind", password="blind") as app:
+        with pytest.raises(coord.Refused, match="set COORD_UNREADABLE_QUOTAS=ignore"):
+            app.jobs.enqueue("other", Job("f"))
+        monkeypatch.setenv("COORD_UNREADABLE_QUOTAS", "yes")
+        with pytest.raises(coord.Misuse, match="refuse or ignore"):
+            app.jobs.enqueue("other", Job("f"))
+        monkeypatch.setenv("COORD_UNREADABLE_QUOTAS", "ignore")
+        for _ in range(3):
+            app.jobs.enqueue("other", Job("f"))
+        app.pipelines.start(
+            Pipeline("p", (Stage("s", listed(app.job(name="f")(lambda: None).call())),))
+        )
+    assert caplog.text.count("quotas do not apply to this program") == 1
+    with App(user="enqueuer", password="enqueuer") as app, pytest.raises(QuotaExceeded):
+        app.jobs.enqueue("other", Job("f"))  # it may read them
+
+    job, log = must("blind", "job submit confirm -A released_shop").strip(), tmp_path / "log"
+    with working("blind", log):
+        must("blind", f"job signal {job} code secret -A released_shop")
+        assert "secret" in must("blind", f"job wait {job} -A released_shop")
+    assert "quotas do not apply to this program" in log.read_text()
+
+
+def test_what_required_encryption_would_refuse_is_listed(endpoints: str) -> None:
+    def unsealed() -> list[tuple[object, ...]]:
+        rows = json.loads(must("viewer", "job codecs --unsealed -w json"))
+        return [tuple(row.values()) for row in rows]
+
+    def release(*, sealed: bool) -> list[JobId]:
+        codecs = [Encryption({1: b"k" * 32}, sealed=sealed)]
+        with App(user="operator", password="operator", codecs=codecs) as app:
+            send = app.job(name="send", queue="mail")(lambda: None)
+            app.schedule("daily", "@daily", send.call())
+            return [send.enqueue().id, send.options(delay=3600).enqueue().id]
+
+    earlier = release(sealed=False)
+    assert unsealed() == [("queue", "mail", "send", 2), ("schedule", "daily", "send", 1)]
+    release(sealed=True)
+    assert unsealed() == [("queue", "mail", "send", 2)]
+    for job in earlier:
+        must("operator", f"job cancel {job}")
+    assert unsealed() == []
 
 
 def test_one_command_renews_all_roles(endpoints: str) -> None:

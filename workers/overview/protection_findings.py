@@ -10,6 +10,10 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.overview.role_findings import RoleFacts, read_roles, role_findings
 
 NAMES_TOLD = 3
+_SEAL_FIRST = (
+    "turning it on makes unsealed jobs dead, so first give the Encryption sealed=True, and use "
+    "App(strict=True) once coord job codecs --unsealed lists nothing"
+)
 
 
 async def find_protection_findings(store: JobStore, *, has_outbox: bool) -> tuple[Finding, ...]:
@@ -38,9 +42,13 @@ def protection_findings(
     if has_outbox and roles.needs_log_ins:
         dangers["outbox_queues"] = "whoever may write to the outbox can enqueue as its relay"
     functions = [pair for release in published for pair in release.functions.items()]
+    remedies = {"required": _SEAL_FIRST}
+    # Strict includes `required`, so it is no harmless way to turn on one of the others.
+    is_strict_safe = not any("required" in each.unprotected for _, each in functions)
+    usual = "turn it on, or use App(strict=True)" if is_strict_safe else "turn it on"
     for protection, danger in sorted(dangers.items()):
         if names := sorted({name for name, each in functions if protection in each.unprotected}):
-            text = f"is off for {_some(names)}: {danger}; turn it on, or use App(strict=True)"
+            text = f"is off for {_some(names)}: {danger}; {remedies.get(protection, usual)}"
             yield note(f"protection {protection}", text)
 
 

@@ -1,6 +1,7 @@
 """`coord job codecs`, and the decoding for `coord job show` and `wait`."""
 
 from collections import Counter
+from collections.abc import Sequence
 
 import attrs
 import click
@@ -13,18 +14,29 @@ from coord.client.ops import prefix_end
 from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT, Codecs
 from coord.workers.facade.load import load_app
-from coord.workers.jobs.encoded import ENCODED, START, codecs_text, is_encoded
+from coord.workers.jobs.encoded import ENCODED, SEAL, START, codecs_text, is_encoded
 from coord.workers.jobs.job import Job, JobOutcome, plain_result
+from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.queue_names import stored_queues
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.schedules.store import ScheduleStore
 
 PAGE_KEYS = 5_000
+# In the order in which jobs move; one that has run meanwhile may wait again.
+_UNFINISHED = (State.LATER, State.PARKED, State.READY, State.RUNNING, State.LATER, State.PARKED)
 
 
 @click.command(name="codecs")
+@click.option(
+    "--unsealed",
+    is_flag=True,
+    help="Instead, count the unfinished jobs and the schedules that required encryption refuses.",
+)
 @write_out(Format.TABLE)
 @with_job_store
-async def codecs(store: JobStore, form: Format) -> None:
+async def codecs(store: JobStore, form: Format, unsealed: bool = False) -> None:
     """Count where each codec and each version of a key is still needed.
 
     Reads all jobs, results, schedules and pipelines of the space. A key that is not listed can be
@@ -33,7 +45,11 @@ async def codecs(store: JobStore, form: Format) -> None:
     \b
     Example:
         coord job codecs
+        coord job codecs --unsealed
     """
+    if unsealed:
+        _print(form, ("where", "name", "function", "jobs"), await _unsealed(store))
+        return
     space, counts = store.places.space, Counter[tuple[str, str]]()
     start, limit = space, PAGE_KEYS
     while start:
@@ -45,7 +61,26 @@ async def codecs(store: JobStore, form: Format) -> None:
             counts.update({(name, where) for each in found for name in each[1].split()})
         start = page.kvs[-1].key + b"\0" if page.more else b""
     rows = [(name, codecs_text(name), where, counts[name, where]) for name, where in sorted(counts)]
-    columns = ("codec", "meaning", "where", "records")
+    _print(form, ("codec", "meaning", "where", "records"), rows)
+
+
+async def _unsealed(store: JobStore) -> list[tuple[str, str, str, int]]:
+    counts = Counter[tuple[str, str, str]]()
+    for queue in await stored_queues(store.client, store.places):
+        found = {
+            each.id: each.job.name
+            for state in _UNFINISHED
+            async for each in every_job(store.site, queue, state)
+            if each.job and SEAL not in each.job.args
+        }
+        counts.update(("queue", queue, function) for function in found.values())
+    for view in await ScheduleStore(store.client, store.places).list():
+        jobs = (job for _, job in view.schedule.kinds_of_jobs if SEAL not in job.args)
+        counts.update(("schedule", view.schedule.name, job.name) for job in jobs)
+    return [(*each, counts[each]) for each in sorted(counts)]
+
+
+def _print(form: Format, columns: Sequence[str], rows: Sequence[tuple[str, str, str, int]]) -> None:
     if form is Format.JSON:
         print_json([dict(zip(columns, row, strict=True)) for row in rows])
     else:

@@ -97,3 +97,14 @@ def test_a_text_from_the_environment_is_not_taken_for_true() -> None:
 )
 def test_the_doctor_names_what_is_off_where_it_matters(settings, roles, has_outbox, off) -> None:
     assert named(shop(**settings), roles, has_outbox=has_outbox) == off
+
+
+@pytest.mark.parametrize("codecs", [[], [KEY]])
+def test_the_doctor_does_not_advise_what_makes_waiting_jobs_dead(codecs) -> None:
+    app = shop(codecs=codecs)
+    runnable = app.find("refund")
+    assert runnable is not None
+    published = [KnownFunctions(functions={"refund": runnable.parameters})]
+    found = protection_findings(published, EXPOSED, app.places, has_outbox=False)
+    (advice,) = (str(each) for each in found if "strict=True" in str(each))
+    assert ("sealed=True" in advice) == bool(codecs)
