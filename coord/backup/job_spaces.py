@@ -4,13 +4,13 @@ import re
 from collections.abc import Iterable, Iterator
 
 import attrs
-from msgspec.structs import replace
 
 from coord.protocol.model import KeyValue
 from coord.store.blocks import KeyRows, UndoRows
 from coord.store.blockstream import BlockReader
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.keys import SPACE_DEFAULT
+from coord.workers.jobs.losses import after_losses
 from coord.workers.worker_registry import read_entry
 
 JOB_KEY = re.compile(
@@ -62,4 +62,4 @@ def value_with_attempts(key: bytes, kv: KeyValue) -> bytes:
     job = decode_job(kv.value) if match and not key.startswith(match["queue"] + b"done/") else None
     if job is None:
         return kv.value
-    return encode_job(replace(job, tries=job.tries + kv.claims, lost=job.lost + kv.claims))
+    return encode_job(after_losses(job, kv.claims))

@@ -569,6 +569,16 @@ def test_format_1_is_restored(tmp_path, form, key):
     assert replay.restore(archive).store.current(b"key") is None
 
 
+def test_a_backup_with_records_and_links_is_read(tmp_path):
+    for name, data in json.loads(GOLDEN.with_name("backup-1-records.json").read_text()).items():
+        (tmp_path / name).write_bytes(bytes.fromhex(data))
+    archive = Archive(str(tmp_path))
+    listing = archive.listing()
+    assert (listing.settings.retention_ms, listing.writer.cluster) == (30 * DAY_MS, 77)
+    assert all(archive.read_entries(log).link for log in objects(archive, Kind.LOG))
+    assert (faults(archive), replay.restore(archive).store.current(b"key").value) == ([], b"second")
+
+
 def test_a_spool_of_format_1_is_read_only_by_its_cluster(tmp_path):
     (tmp_path / "7-5-6").write_bytes(bytes.fromhex(json.loads(GOLDEN.read_text())["spool"]))
     assert [entry.payload for entry in Spool(tmp_path, 7, pytest.fail).read(6)] == [b"six"]

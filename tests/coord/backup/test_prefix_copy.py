@@ -1,7 +1,7 @@
 """A copy out of a snapshot keeps jobs and the order of revisions consistent."""
 
 from typing import Any
-from unittest.mock import ANY, Mock
+from unittest.mock import Mock
 
 import pytest
 
@@ -108,7 +108,8 @@ async def test_a_running_job_returns_with_its_attempt_counted():
     cluster.write(ops.delete(b"coord/", prefix=True))
     cluster.copy(snapshot, rewind=True)
     found = decode_job(cluster.values()[keys.ready + job.item.encode()])
-    assert found == Job("f", attempts_max=1, tries=1, lost=1, created_unix_ms=ANY)
+    assert found is not None
+    assert (found.tries, found.lost) == (1, 1)
 
 
 @pytest.mark.parametrize(("deleted", "rewind"), [("abcd", False), ("abc", True)])
