@@ -148,6 +148,7 @@ RUNS = (
         "outbox_commits --rounds 1", "psycopg, this: # .* processor #",
         needs=("import django", "import psycopg", "import sqlalchemy", "postgresql"),
     ),
+    Run("restore_memory 8", "# MiB restored in # MiB"),
     Run("scale --keys 100 --nodes 1 --base-port PORT", "p99 ms 1 100 # # #", {"SAMPLE_PUTS": 100}),
     Run("slow_join --mib 1 --mbit 20 --delay-ms 1", "a voter after # s.* snapshots: # saved"),
     Run("start_time CHECKOUT CHECKOUT --turns 1", "libraries of coord get # ms # ms #"),
