@@ -228,10 +228,12 @@ bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, als
 	$(BIN)/python -m benchmarks.celery_kills
 	$(BIN)/python -m benchmarks.celery_web
 	$(BIN)/python -m benchmarks.celery_sizes
+	$(BIN)/python -m benchmarks.celery_outages
 
 bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
 	$(INSTALL) --group web-tests --editable '.[django,opentelemetry,sentry]'
 	$(BIN)/python -m benchmarks.outbox
+	$(BIN)/python -m benchmarks.outbox_commits
 
 bench-results: $(VENV)/.stamp ## measure job queries with many other jobs in the store
 	$(BIN)/python -m benchmarks.job_results
