@@ -14,7 +14,7 @@ import sqlalchemy
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
-from coord.errors import Misuse
+from coord.errors import Misuse, Unavailable
 from coord.testing.local_cluster import wait_for
 from coord.workers import App, Outbox, Relay, State, Unique
 from coord.workers.outbox.databases import connector, execute
@@ -185,6 +185,58 @@ def test_the_connection_of_a_driver_tells_where_to_read_the_row(shop):
     kept.enqueue()
     with pytest.raises(Misuse, match="rolled back"):
         undone.enqueue()
+    assert shop.orders() == [1]
+
+
+@pytest.mark.parametrize("shop", ["postgresql", "mysql"], indirect=True)
+def test_a_row_that_cannot_be_read_is_left_to_the_relay(shop, monkeypatch):
+    async def with_asyncpg():
+        connection = await asyncpg.connect(shop.url)
+        async with connection.transaction():
+            kept = await shop.outbox.add_async(connection, shop.ship.call(1))
+            await connection.execute("SAVEPOINT part")
+            undone = await shop.outbox.add_async(connection, shop.ship.call(2))
+            await connection.execute("ROLLBACK TO part")
+        await connection.close()
+        await shop.app.aclose()
+        return kept, undone
+
+    def with_pymysql():
+        with closing(connector(shop.url)()) as connection:
+            kept = shop.outbox.add(connection, shop.ship.call(1))
+            execute(connection, "SAVEPOINT part")
+            undone = shop.outbox.add(connection, shop.ship.call(2))
+            execute(connection, "ROLLBACK TO part")
+            connection.commit()
+        return kept, undone
+
+    kept, undone = with_pymysql() if "mysql" in shop.url else asyncio.run(with_asyncpg())
+    with monkeypatch.context() as patch:
+        patch.setattr("coord.workers.outbox.outbox.RELAY_WAIT_MS", 50)
+        for each in (kept, undone):
+            with pytest.raises(Unavailable, match=r"no relay .* enqueue\(url\)"):
+                each.enqueue()
+    assert shop.orders() == []
+    monkeypatch.setattr("coord.workers.outbox.outbox.RELAY_WAIT_MS", 60_000)
+    with shop.relay:
+        assert kept.enqueue().id == shop.outbox.find(kept.id)
+    assert shop.orders() == [1]
+
+
+@pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
+def test_aiosqlite_tells_where_to_read_the_row(shop):
+    async def write():
+        async with aiosqlite.connect(shop.url.removeprefix("sqlite:///")) as connection:
+            undone = await shop.outbox.add_async(connection, shop.ship.call(2))
+            await connection.rollback()
+            kept = await shop.outbox.add_async(connection, shop.ship.call(1))
+            await connection.commit()
+        await kept.enqueue_async()
+        with pytest.raises(Misuse, match="rolled back"):
+            await undone.enqueue_async()
+        await shop.app.aclose()
+
+    asyncio.run(write())
     assert shop.orders() == [1]
 
 

@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from attrs import evolve, field, frozen
 
+from coord.client.tasks import unless
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
@@ -33,10 +34,11 @@ from coord.workers.outbox.databases import (
     is_async,
     is_local_engine,
 )
-from coord.workers.outbox.receipts import enqueue_rows, receipts_of
+from coord.workers.outbox.receipts import await_receipt, enqueue_rows, receipts_of
 from coord.workers.outbox.rows import TABLE, Row, Table, encode_row, is_row_id, keys_of, stored_row
 
 R = TypeVar("R")
+RELAY_WAIT_MS = 10_000  # for a row that cannot be read here; a relay polls each second
 
 
 @frozen
@@ -65,18 +67,19 @@ class Pending(Generic[R]):
         Args:
             database: where to read the row, on another connection; as for `Relay`. By default, that
                 of the connection to which it was added, if that is of SQLAlchemy, Django, psycopg
-                or a file of SQLite. Others do not tell their database, so the row is then not read.
+                or a file of SQLite. Others do not tell their database. Their row is left to the
+                relay, for which this waits up to 10 s.
             read_row: with False, the caller vouches that the row was committed. A commit that has
                 returned does not prove it: a savepoint or a failed statement may have undone it.
 
         Raises:
             Misuse: no such row was committed; or it has an order key, whose order only the relay
                 can keep. Nothing was enqueued.
-            CoordError: it may not be enqueued yet; the relay will do it.
+            CoordError: it may not be enqueued yet; the relay will do it if the row was committed.
         """
         database = self._source(database, read_row=read_row)
         if database is None:
-            return await self._enqueue(Row(self.id, self._time_us, self._new))
+            return await self._unread(is_vouched=not read_row)
         if not hasattr(database, "sync_engine"):
             # The test kit does not wait for threads, and Django refuses to run in an event loop.
             is_in_kit = self._app.is_borrowed and not str(database).startswith("django:")
@@ -91,11 +94,14 @@ class Pending(Generic[R]):
     def enqueue(self, database: Any = None, *, read_row: bool = True) -> JobHandle[R]:
         """Enqueue it now, blocking; see `enqueue_async`."""
         database = self._source(database, read_row=read_row)
-        row = Row(self.id, self._time_us, self._new) if database is None else self._read(database)
-        return JobHandle(self._app.wait, self._app.wait(self._enqueue(row)))
+        if database is None:
+            work = self._unread(is_vouched=not read_row)
+        else:
+            work = self._enqueue(self._read(database))
+        return JobHandle(self._app.wait, self._app.wait(work))
 
     def _source(self, database: Any, *, read_row: bool) -> Any:
-        """Return the database from which to read the row; None if the caller vouches for it."""
+        """Return the database from which to read the row; None if it cannot or need not be read."""
         if order_limit(self._new.job):
             detail = "a row with an order key is left to the relay; call relay.wake() instead"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
@@ -105,6 +111,24 @@ class Pending(Generic[R]):
         connect = connector(database)
         with _reading(), closing(connect()) as connection:
             return stored_row(execute(connection, self._table.read(1), [self.id]))
+
+    async def _unread(self, *, is_vouched: bool) -> AsyncJobHandle[R]:
+        """Without the database, only the caller's word or a relay's receipt proves the commit."""
+        if is_vouched:
+            return await self._enqueue(Row(self.id, self._time_us, self._new))
+        store = await self._app.store()
+        timer = store.site.timer
+        if self._app.is_borrowed:  # in the test kit, no time passes by itself
+            found = await enqueue_ahead(store, self.id, None)
+        else:
+            late = timer.until(timer.now_unix_ms() + RELAY_WAIT_MS)
+            found = await unless(late, await_receipt(store, self.id), None)
+        if found is None:
+            raise Unavailable(
+                f"no relay has enqueued the row {self.id}, and its connection does not tell where "
+                "to read it; use enqueue(url), or read_row=False if you know that it was committed"
+            )
+        return AsyncJobHandle(store, found, self._returns, codecs=self._app.codecs)
 
     async def _enqueue(self, row: Row | None) -> AsyncJobHandle[R]:
         store = await self._app.store()

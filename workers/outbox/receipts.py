@@ -17,6 +17,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
 from coord.workers.jobs.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
@@ -32,6 +33,16 @@ async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
     return await _jobs_at(
         store, {row: ops.get(_prefix(store, row), prefix=True, limit=1) for row in rows}
     )
+
+
+async def await_receipt(store: JobStore, row: str) -> JobId:
+    """Return the job of a row as soon as somebody has enqueued it."""
+    while True:
+        with UntilCompacted():
+            async with store.site.client.watch(_prefix(store, row), prefix=True) as watch:
+                while not (found := await receipts_of(store, [row])):
+                    await next_batch(watch)
+                return found[row]
 
 
 async def enqueue_rows(

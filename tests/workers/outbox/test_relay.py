@@ -125,6 +125,17 @@ def test_a_program_enqueues_only_a_row_that_the_database_has_or_had(kit, db, url
     assert undone.enqueue(url, read_row=False).result() == 3
 
 
+def test_a_row_in_memory_is_enqueued_only_on_the_word_of_the_caller(kit):
+    with closing(sqlite3.connect(":memory:")) as db:
+        outbox.create_table(db)
+        pending = outbox.add(db, ship.call(1))
+        db.commit()
+    with pytest.raises(Unavailable, match="read_row=False"):
+        pending.enqueue()
+    assert orders(kit) == []
+    assert pending.enqueue(read_row=False).result() == 1
+
+
 def test_a_relay_that_has_missed_a_receipt_is_stopped_by_the_cluster(kit, db, url, monkeypatch):
     from coord.workers.outbox import receipts
 
