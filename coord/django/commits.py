@@ -11,7 +11,8 @@ from weakref import WeakKeyDictionary
 from django.core.signals import request_finished
 from django.db import connections, transaction
 
-from coord.errors import CoordError, Misuse, Refused
+from coord.django.rollbacks import unless_undone
+from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.app.call import Call, Sending
 from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
@@ -39,9 +40,10 @@ def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str
 
 
 def on_commit(app: App, work: Callable[[], object], using: str, *, robust: bool = False) -> None:
-    """Like `transaction.on_commit`; in the kit, the end of a request counts as its commit."""
+    """Like `transaction.on_commit`, unless undone; in the kit, the end of a request commits."""
+    # In the kit once, although the test may run the callbacks too.
+    work = unless_undone(cache(work) if app.is_borrowed else work, using)
     if app.is_borrowed:
-        work = cache(work)  # once, although the test may run the callbacks too
         vars(work)["coord_app"] = app
         request_finished.connect(_commit_request)
     transaction.on_commit(work, using, robust=robust)
@@ -97,7 +99,9 @@ class _Shortcut:
         try:
             job_id = await enqueue_ahead(await app.store(), row_id, row)
         except CoordError as error:
-            log.warning("the row %s is left to the relay: %s", row_id, error)
+            # A short program often ends, and closes its client, while this is under way.
+            level = logging.INFO if error.code is ErrorCode.STOPPING else logging.WARNING
+            log.log(level, "the row %s is left to the relay: %s", row_id, error)
             is_up = isinstance(error, Misuse)  # only this row was refused, as by a quota
             self._open_until_s = 0.0 if is_up else time.monotonic() + PAUSE_S
             return None

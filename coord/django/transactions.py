@@ -8,6 +8,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
 from coord.django import framework
 from coord.django.backend import Backend
 from coord.django.commits import take_shortcut
+from coord.django.rollbacks import unless_undone
 from coord.workers.app.function import JobType
 from coord.workers.facade.app import App
 from coord.workers.jobs.quota_guard import accepted_work
@@ -30,7 +31,7 @@ def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwar
     else:  # with a copy of the arguments as they are now
         plain = framework.normalize_json
         enqueue = partial(task.enqueue, *plain(list(args)), **plain(kwargs))
-    transaction.on_commit(accepted_work()(enqueue), using)
+    transaction.on_commit(unless_undone(accepted_work()(enqueue), using), using)
 
 
 def enqueue_in_transaction(

@@ -7,6 +7,7 @@ As a program, this runs them in the Django project beside it.
 import importlib
 import itertools
 import json
+import os
 import random
 import sys
 from contextlib import contextmanager, suppress
@@ -57,7 +58,7 @@ def in_django(seed):
     django.setup()
     tasks = importlib.import_module("shop.tasks")
 
-    from coord.django import commits, enqueue_in_transaction, get_app
+    from coord.django import commits, enqueue_in_transaction, enqueue_on_commit, get_app
     from coord.django.framework import MAIN
     from coord.workers import Outbox, Relay, State
 
@@ -65,6 +66,7 @@ def in_django(seed):
     app, signalled, by_task = get_app(), [], set()
     relay = Relay(Outbox(app), "django:default")
     native = app.job(name="native")(lambda args: None)
+    enqueue = enqueue_in_transaction if os.environ["ENQUEUE"] == "outbox" else enqueue_on_commit
 
     def hear(task_result, **_):
         signalled.extend(task_result.args)
@@ -91,7 +93,7 @@ def in_django(seed):
         def add(self, order, chance):
             self.execute(f"INSERT INTO orders VALUES ({order})")
             if chance.random() < 0.3:
-                enqueue_in_transaction(native, [order])
+                enqueue(native, [order])
             else:
                 by_task.add(order)
                 tasks.echo.enqueue(order)

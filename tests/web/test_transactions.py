@@ -22,14 +22,15 @@ SEEDS = pytest.mark.parametrize("seed", range(int(os.environ.get("TRANSACTION_SE
 
 @SEEDS
 @KINDS
-def test_the_jobs_equal_the_committed_rows_under_django(kind, seed, server, start, tmp_path):
+@pytest.mark.parametrize("mode", ["outbox", "on_commit"])
+def test_the_jobs_equal_the_committed_rows_under_django(mode, kind, seed, server, start, tmp_path):
     port = "" if kind == "sqlite" else str(server(kind).port)
     process = start(
         str(HERE / "drawn_transactions.py"),
         str(seed),
         PYTHONPATH=os.pathsep.join((str(HERE / "django_site"), str(HERE.parents[1]))),
         DJANGO_SETTINGS_MODULE="shop.settings",
-        ENQUEUE="outbox",
+        ENQUEUE=mode,
         POSTGRES_PORT=port,
     )
     assert process.wait() == 0, (tmp_path / "log").read_text()

@@ -18,7 +18,7 @@ from django.conf import settings
 from django.contrib.auth.models import Permission, User
 from django.core import checks
 from django.core.management import CommandError, call_command
-from django.db import connections, transaction
+from django.db import DatabaseError, connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 from shop import tasks
 
@@ -34,7 +34,7 @@ from coord.django import (
 )  # fmt: skip
 from coord.django.commits import enqueue_at_commit
 from coord.django.framework import IS_BACKPORT, MAIN
-from coord.errors import Misuse, Unavailable
+from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers import (
     AsyncKit,
     Cron,
@@ -377,6 +377,32 @@ class Transactions(InKit, TransactionTestCase):
         self.kit.run()
         assert tasks.ran == [("at once",), (["b"],)]
 
+    def test_on_commit_follows_savepoints_and_rollbacks_in_plain_sql(self):
+        connection = connections["default"]
+        with transaction.atomic(), connection.cursor() as cursor:
+            with connection.execute_wrapper(lambda execute, *given: execute(*given)):
+                cursor.execute("SAVEPOINT early")
+                enqueue_on_commit(tasks.echo, "never")
+            cursor.execute("rollback transaction to EARLY;")
+            enqueue_on_commit(tasks.echo, "kept")
+            cursor.execute('SAVEPOINT "early"')
+            enqueue_on_commit(tasks.echo, "never")
+            cursor.execute("ROLLBACK TO SAVEPOINT early")
+        self.kit.run()
+        assert tasks.ran == [("kept",)]
+
+    def test_on_commit_notices_an_error_that_ends_the_transaction(self):
+        connection = connections["default"]
+        if connection.vendor == "sqlite":
+            statement = "INSERT OR ROLLBACK INTO django_migrations (app) VALUES (NULL)"
+        else:
+            statement = "SELECT * FROM no_such_table"
+        with transaction.atomic(), connection.cursor() as cursor:
+            enqueue_on_commit(tasks.echo, "never")
+            with self.assertRaises(DatabaseError):
+                cursor.execute(statement)
+        assert self.kit.jobs() == []
+
     def test_the_outbox_enqueues_what_commits_also_if_the_cluster_is_down_then(self):
         operation = create_outbox()
         with connections["b"].schema_editor() as editor:
@@ -442,6 +468,16 @@ class PlainEnqueue(TransactionTestCase):
             tasks.echo.enqueue()
             tasks.echo.enqueue()
         assert tried.call_count == 2
+
+    def test_a_program_that_ends_during_the_shortcut_does_not_warn(self):
+        closed = Unavailable("the client was closed", ErrorCode.STOPPING)
+        with (
+            with_options(enqueue="outbox", space="ending/"),
+            mock.patch("coord.django.commits.enqueue_ahead", side_effect=closed),
+            self.assertLogs("coord.django") as logs,
+        ):
+            tasks.echo.enqueue()
+        assert [each.levelname for each in logs.records] == ["INFO"]
 
     def test_with_the_outbox_it_does_not_wait_for_a_cluster_that_is_silent(self):
         calls = []
