@@ -26,6 +26,7 @@ RECORDING_S = 60.0
 """For states that are stored outside of a task, as by a worker's main process, which must go on."""
 RETRY_S = 0.2
 WARN_S = 10.0
+_CLIENT_S = 10.0  # the timeout of a request
 _TRY_MS_MAX = WRITER_TTL_MS / 2  # the cluster remembers its answers for longer
 _REQUESTS = frozenset({"get", "put", "delete", "txn", "grant"})
 
@@ -38,7 +39,14 @@ _until_s = ContextVar("coord_celery_deadline", default=0.0)
 @contextmanager
 def recording() -> Iterator[None]:
     """Let this thread wait for at least RECORDING_S, while it records what a task did."""
-    token = _least_s.set(RECORDING_S)
+    with waiting(RECORDING_S):
+        yield
+
+
+@contextmanager
+def waiting(seconds: float) -> Iterator[None]:
+    """Let this thread wait for the cluster for so long, if that is longer than any client does."""
+    token = _least_s.set(max(_least_s.get(), seconds if seconds > _CLIENT_S else 0.0))
     try:
         yield
     finally:

@@ -4,6 +4,7 @@ Which result objects are waited for is kept here and not in Celery's own tables.
 between its versions, and some lose an object when another one of the same task ends.
 """
 
+import math
 import threading
 import time
 from _thread import RLock
@@ -19,6 +20,7 @@ from celery.backends.asynchronous import BaseResultConsumer
 from celery.exceptions import TimeoutError as CeleryTimeoutError
 
 from coord.celery.cluster_connection import ClusterConnection
+from coord.celery.patience import waiting
 from coord.celery.result_watches import ResultWatches
 from coord.client.greenlets import Signal
 from coord.process import forks as process
@@ -224,7 +226,9 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
                 elif not self._has_present(wait):
                     raise CeleryTimeoutError("The operation timed out.")
                 if on_interval:
-                    on_interval()
+                    # Celery reads the states of the parents here, as of a chord's header.
+                    with waiting(math.inf if end_s is None else end_s - time.monotonic()):
+                        on_interval()
 
     def _wait_for_pending(self, result: Any, **kwargs: Any) -> Iterator[Any]:
         return self.as_ended([result], **kwargs)

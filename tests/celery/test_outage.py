@@ -3,6 +3,7 @@
 import asyncio
 import math
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from unittest.mock import AsyncMock, Mock
 
@@ -32,10 +33,16 @@ def test_canvases_end_as_usual_if_their_first_tasks_end_while_the_store_is_away(
             return not any(b"/celery/" in kv.key for kv in held)
 
         wait_for(is_acknowledged, 60, site.log)
+        is_waiting, caller = threading.Event(), stack.enter_context(ThreadPoolExecutor(1))
+        awaited = caller.submit(
+            results["chord"].get, timeout=200, on_interval=lambda *_: is_waiting.set()
+        )
+        assert is_waiting.wait(60)
         with site.store_away():
             (tmp_path / "gate").unlink()
             threading.Event().wait(30)  # the outage
         assert site.outcomes(results) == UNDISTURBED, site.log()
+        assert awaited.result() == UNDISTURBED["chord"]
         assert list(site.runs().values()) == [1] * ALL_TASKS
         assert "a task waits for the cluster" in site.log()
 
@@ -51,6 +58,12 @@ def test_only_the_task_of_a_worker_waits(options, wait_s):
         assert (task.apply().result, patience.patience_s()) == (0, 0)
         with patience.recording():
             assert patience.patience_s() == 60
+
+
+@pytest.mark.parametrize(("left_s", "wait_s"), [(-1, 0), (0.01, 0), (50, 50), (math.inf, math.inf)])
+def test_the_rest_of_a_timeout_never_shortens_a_request(left_s, wait_s):
+    with patience.waiting(left_s):
+        assert patience.patience_s() == wait_s
 
 
 @pytest.mark.parametrize("given", [-1, "soon", math.nan])
