@@ -3,6 +3,7 @@
 A record is written only while its job is held, and its result never changes: a step that ran again
 would write another one. A signal is taken in order and into a record. No job falls asleep beside a
 signal that it waits for, no cancelled job skips an undo, and an ending names unconsumed signals.
+A job that keeps no ending leaves no record.
 """
 
 from collections import Counter, defaultdict
@@ -46,6 +47,7 @@ class FlowRules:
         ]
         written = [self._record(parts, event) for parts, event in changes if parts[0] == "flow"]
         ended = {f"{p[1]}:{p[3]}" for p, _ in changes if p[0] == "queue" and p[2] == "done"}
+        ended |= self._check_vanished(changes)
         for parts, event in changes:
             is_put = event.kind is EventKind.PUT
             match parts:
@@ -60,6 +62,16 @@ class FlowRules:
                 case ["signal", job, name, number]:
                     may_go = job in ended or job not in self._held
                     self._check_taken(job, name, number, None if may_go else written)
+
+    def _check_vanished(self, changes: Sequence[tuple[list[str], Event]]) -> set[str]:
+        """Return the held jobs that have ended without keeping anything, and check that."""
+        put = {parts[-1] for parts, event in changes if event.kind is EventKind.PUT}
+        held = (p for p, _ in changes if p[0] == "queue" and p[2] == "held")
+        gone = {job for p in held if put.isdisjoint((p[-1], job := f"{p[1]}:{p[-1]}"))}
+        for job in sorted(gone):
+            if left := self._records.get(job):
+                raise Violation(f"{job} has ended, and has left {list(left)}")
+        return gone
 
     def _record(self, parts: list[str], event: Event) -> Record | None:
         _, job, place, *path = parts

@@ -31,7 +31,7 @@ def _wish(actor: Actor, body: str, now_unix_ms: int) -> Wish:
         created_unix_ms=now_unix_ms,
         attempts_max=actor.luck.choice((2, 5)),
         backoff=_BACKOFF,
-        result_ttl_ms=1_500,
+        result_ttl_ms=actor.luck.choice((0, 1_500, 1_500)),
     )
     return Wish(actor.luck.choice(QUEUES), job)
 

@@ -142,7 +142,10 @@ def test_durable_functions_keep_their_promises() -> None:
 
 
 def _forgetting_steps(self: Replay, key: str, value: bytes, honest: Any = Replay._restore) -> None:
-    if not key.endswith("/act#1"):
+    """Lose a record in the first replay, and the rule that would suspend the job for that."""
+    if key.endswith("/0/act#1") and self.run.link.job.snoozes == 1:
+        vars(self.run.rule)["check"] = lambda *_: None
+    else:
         honest(self, key, value)
 
 
@@ -156,20 +159,20 @@ async def _never(*_: object) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("owner", "name", "mistake", "said"),
+    ("owner", "name", "mistake", "said", "seed"),
     [
-        (Replay, "_restore", _forgetting_steps, "ran again"),
-        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim"),
-        (recorder.Recorder, "_noted", _no_notes, "was made twice"),
-        (_Waker, "_until_ended", _never, "still wait"),
-        (FlowKeys, "forgetting", lambda keys: (), "has ended, and has left"),
+        (Replay, "_restore", _forgetting_steps, "ran again", 55),
+        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim", 10),
+        (recorder.Recorder, "_noted", _no_notes, "was made twice", 10),
+        (_Waker, "_until_ended", _never, "still wait", 26),
+        (FlowKeys, "forgetting", lambda keys, **_: (), "has ended, and has left", 55),
     ],
 )
 def test_a_mistake_in_durable_functions_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str, seed: int
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
-    assert said in _first_failure("durable functions", 30, first=10)
+    assert said in _first_failure("durable functions", 30, first=seed)
 
 
 async def _none_unstarted(*_: object) -> int:
