@@ -93,7 +93,8 @@ def check_rule(rule: Limit) -> Limit:
     for name in ("concurrency", "rate", "burst"):
         check_whole(name, getattr(rule, name), 0, NUMBER_MAX)
     check_whole("period_ms", rule.period_ms, 1, NUMBER_MAX)
-    if not isinstance(rule.cost, str) or len(rule.cost) > COST_CHARS_MAX:
+    cost: object = rule.cost
+    if not isinstance(cost, str) or len(cost) > COST_CHARS_MAX:
         detail = f"cost {rule.cost!r:.100}: the name of an argument or a header"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if not rule.concurrency and not rule.rate:

@@ -283,5 +283,5 @@ class Dispatcher:
             self.put_back(held)
 
 
-def _is_recorded(call: HeldCall) -> bool:
-    return not any(held.needs_record for held in call.members)
+def _is_recorded(call: HeldJob) -> bool:
+    return not any(held.needs_record for held in jobs_of(call))

@@ -320,7 +320,8 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
     if job.name == NO_JOB:
         return dead_letter(held, "this item is not a job", worker, now_unix_ms)
     if held.attempt > job.attempts_max:
-        times = "once" if held.losses == 1 else f"{held.losses} times"
+        count = max(held.losses, sum(run.cause.startswith(LOST) for run in job.history))
+        times = "once" if count == 1 else f"{count} times"
         ending = _ending(held, State.DEAD, worker, now_unix_ms, f"{LOST} {times}, and {IN_DOUBT}")
         last = Attempt(held.attempt - 1, ending.cause, worker, 0, now_unix_ms)
         return End(msgspec.structs.replace(ending, attempt=last.number), last)

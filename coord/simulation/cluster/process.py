@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 import attrs
 
 from coord.client.client import Client
+from coord.client.leases import KeptLease
 from coord.client.session import Session
 from coord.client.settings import Settings
 from coord.simulation.cluster.lease_checks import SessionRecord
@@ -45,6 +46,7 @@ class Process(LoopProcess):
     ) -> None:
         super().__init__(name, schedule, pace)
         self.sessions: list[SessionRecord] = []
+        self.patient: dict[int, KeptLease] = {}
         self._network = network
         self._dialers: list[MemoryDialer] = []
         self._channels_made = 0
@@ -101,11 +103,9 @@ class Process(LoopProcess):
 
     def _sure_until_ms(self, lease: int) -> float:
         """Return when a patient session came into doubt; from then on, nothing relies on it."""
-        for kept in self.client._driver.kept_leases():
-            if kept.lease == lease and kept.is_patient:
-                left_ms = kept.held_until_ms - self.client._now_ms()
-                return self._schedule.now_ms + left_ms / self._pace
-        return float("inf")
+        if (kept := self.patient.get(lease)) is None:
+            return float("inf")
+        return self._schedule.now_ms + (kept.held_until_ms - self.client._now_ms()) / self._pace
 
 
 class _Channel:
@@ -157,6 +157,8 @@ class _RecordingClient(Client):
     def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._process.kept(session.lease, session.ttl_ms)
         super()._start_renewing(session, sent_ms, lose)
+        patient = (kept for kept in self._driver.kept_leases() if kept.is_patient)
+        self._process.patient.update((kept.lease, kept) for kept in patient)
 
     def _release(self, session: Session) -> None:
         self._process.lost(session.lease)

@@ -25,6 +25,7 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Rule, decode_rule
 
+_HISTORY_MIN = 30  # revisions that any simulated cluster keeps
 _FASTEST, _SLOWEST = 1.0501, 0.9499  # clocks
 
 
@@ -34,7 +35,7 @@ class JobLog:
     def __init__(self, told: Told, play: Play | KeyLayout) -> None:
         places = play if isinstance(play, KeyLayout) else play.places
         self.rules = JobRules(places)
-        self.losses = LossRules(places, can_pause=False)
+        self.losses = LossRules(places, can_pause=False, history_revisions=_HISTORY_MIN)
         self.counts: Counter[str] = Counter()
         self._told = told
         self._places = places

@@ -22,8 +22,20 @@ from coord.workers.worker_registry import WorkerEntry, read_entry
 class LossRules:
     """The rules described in the module; `feed` takes whole revisions, from the first."""
 
-    def __init__(self, places: KeyLayout, *, can_pause: bool = True) -> None:
-        """Without `can_pause`, workers have no processes, and give up for jobs under limits."""
+    def __init__(
+        self, places: KeyLayout, *, can_pause: bool = True, history_revisions: int = 100_000
+    ) -> None:
+        """Prepare.
+
+        Args:
+            places: the keys of the space.
+            can_pause: False if workers have no processes, and give up for jobs under limits.
+            history_revisions: how many are kept at least; older proof of a loss is gone.
+        """
+        self._history_revisions = history_revisions
+        self._reclaimed: dict[JobId, int] = {}
+        """When jobs were claimed again whose losses no worker has written down yet."""
+        self._unprovable: set[JobId] = set()
         self.counts: Counter[str] = Counter()
         self.lost: Counter[JobId] = Counter()
         """How many claims each job has lost."""
@@ -46,6 +58,7 @@ class LossRules:
             if event.kv.key.startswith(self._places.workers):
                 ended += self._on_registry(event)
             elif (spot := spot_of(self._places, event.kv.key)) and spot.kind is Kind.HELD:
+                self._note_proof(spot.job, event)
                 if event.kind is EventKind.PUT:
                     self._on_held(spot.job, event)
                     continue
@@ -71,7 +84,7 @@ class LossRules:
                 continue
             ending, started = entry.endings[-1], starts.get(job_id, 0)
             counted = sum(each.cause.startswith(LOST) for each in ending.history)
-            if counted > self._lost_announced[job_id]:
+            if counted > self._lost_announced[job_id] and job_id not in self._unprovable:
                 wrong.append(f"{job_id} has lost an attempt that was never started: {ending}")
             is_dead = ending.state is State.DEAD and ending.cause.startswith(LOST)
             self.counts["dead in doubt"] += is_dead
@@ -81,6 +94,14 @@ class LossRules:
             if is_single and ending.state is State.DONE and started > may_start + entry.replays:
                 wrong.append(f"{job_id} has one attempt, and ran again after a loss: {ending}")
         return wrong
+
+    def _note_proof(self, job_id: JobId, event: Event) -> None:
+        revision = event.kv.mod_revision
+        if event.cause is Cause.CLAIMED and event.kv.claims > 1:
+            self._reclaimed.setdefault(job_id, revision)
+        elif event.cause is not Cause.GIVEN_BACK and job_id in self._reclaimed:
+            age = revision - self._reclaimed.pop(job_id)
+            self._unprovable.update([job_id] if age >= self._history_revisions else [])
 
     def _on_held(self, job_id: JobId, event: Event) -> None:
         job = decode_job(event.kv.value)

@@ -4,12 +4,18 @@ import asyncio
 import os
 import subprocess
 import sys
-import time
+import threading
 from pathlib import Path
 
+from coord.testing.local_cluster import wait_for
 from coord.workers import App, Context, process_index
 
 app = App()
+LONG_S = 200
+
+
+def _await_file(path: str) -> None:
+    wait_for(Path(path).exists, LONG_S, str)
 
 
 def _note(log: str, text: object) -> None:
@@ -21,8 +27,7 @@ def _note(log: str, text: object) -> None:
 def beat(ctx: Context, log: str, until: str) -> str:
     ctx.progress(0, 0, "beating")
     _note(log, os.getpid())
-    while not Path(until).exists():
-        time.sleep(0.02)
+    _await_file(until)
     return "done"
 
 
@@ -60,15 +65,14 @@ def supervise(ctx: Context, log: str) -> None:
 @app.job(run_in="thread")
 def block(ctx: Context) -> None:
     ctx.progress(0, 0, "blocking")
-    time.sleep(100)
+    threading.Event().wait(LONG_S)
 
 
 @app.job
 async def neighbour(ctx: Context, log: str, until: str) -> None:
     ctx.progress(0, 0, "waiting")
     _note(log, "started")
-    while not os.path.exists(until):  # noqa: ASYNC110, ASYNC240
-        await asyncio.sleep(0.02)
+    await asyncio.to_thread(_await_file, until)
 
 
 @app.job
@@ -82,6 +86,7 @@ def index() -> int:
 
 
 @app.job
-def grow() -> None:
+def grow() -> int:
     ballast = b"x" * (200 << 20)
-    time.sleep(100 + len(ballast) * 0)
+    threading.Event().wait(LONG_S)
+    return len(ballast)

@@ -14,6 +14,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseRevoke
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.timer import WallTimer
+from coord.simulation.jobs.job_rules import JobRules
+from coord.simulation.jobs.loss_rules import LossRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
 from coord.workers.jobs import losses
@@ -126,6 +128,28 @@ async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_sta
     async with shop.doomed(1):
         ending = await shop.store.wait(job)
     assert (ending.attempt, len(ending.history)) == (attempt, attempt - 1)
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+@in_loop
+async def test_the_rules_notice_a_single_attempt_that_runs_again(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, is_recorded: bool
+) -> None:
+    if not is_recorded:
+        monkeypatch.setattr(claim_records, "_encoded", lambda held, job: held.kv.value)
+    shop = Shop(cluster)
+    job = await shop.enqueue("a", attempts_max=1)
+    async with shop.doomed(1):
+        starts = await shop.started()
+    shop.go.set()
+    async with shop.doomed(1):
+        await shop.store.wait(job)
+    jobs, rules = JobRules(shop.store.places), LossRules(shop.store.places)
+    for events in cluster.store.events(1, cluster.store.revision):
+        jobs.feed(events)
+        rules.feed(events)
+    wrong = rules.judge(jobs.jobs, {job: len(starts + await shop.started())})
+    assert any("ran again" in each for each in wrong) is not is_recorded
 
 
 @in_loop

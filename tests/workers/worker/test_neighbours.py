@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local import in_loop
+from coord.testing.local_cluster import wait_for
 from coord.workers import Job, JobStore, State
 from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
 
@@ -15,9 +16,7 @@ APP = "crash_app:app"
 
 
 async def until(holds: Callable[[], object]) -> None:
-    async with asyncio.timeout(DEADLINE_S):
-        while not holds():  # noqa: ASYNC110 - other processes do not tell
-            await asyncio.sleep(0.02)
+    await asyncio.to_thread(wait_for, lambda: bool(holds()), DEADLINE_S, str)
 
 
 @in_loop

@@ -78,7 +78,8 @@ def judge(
 
 
 def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str]) -> list[str]:
-    name, wrong = str(job.job_id), []
+    name = str(job.job_id)
+    wrong: list[str] = []
     expected = State.DEAD if job.kind is Kind.HOPELESS else State.DONE
     counts[entry.state.value] += 1
     if job.kind is Kind.ONCE and entry.state is State.DEAD:

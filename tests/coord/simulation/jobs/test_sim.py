@@ -11,7 +11,6 @@ import coord.workers.jobs.enqueue
 from coord.client import ops
 from coord.errors import MaybeDone
 from coord.protocol.requests import Column, ForEach, Txn
-from coord.recipes.parts.liveness import liveness_session
 from coord.simulation.jobs.__main__ import main
 from coord.simulation.jobs.campaign import parts_of, run_seed
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
@@ -25,7 +24,7 @@ from coord.workers.jobs.transitions import Move, end_held
 from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
-from coord.workers.worker import claim_records, committer, session, settlement, worker
+from coord.workers.worker import committer, settlement
 from coord.workers.worker.fetcher import QueueFetcher
 
 _SEEDS = (7, 10)  # quick ones
@@ -173,27 +172,3 @@ def test_a_mistake_in_durable_functions_is_noticed(
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
     assert said in _first_failure("durable functions", 30, first=seed)
-
-
-async def _none_unstarted(*_: object) -> int:
-    return 0
-
-
-def _impatient(client: Any, ttl_ms: int, *, patient: bool) -> Any:
-    return liveness_session(client, ttl_ms)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("owner", "name", "mistake", "said", "seed"),
-    [
-        (session, "count_unstarted", _none_unstarted, "never started", 0),
-        (claim_records, "_encoded", lambda held, job: held.kv.value, "ran again after a loss", 0),
-        (worker, "liveness_session", _impatient, "gave up claims that still stood", 0),
-    ],
-)
-def test_a_mistake_about_lost_workers_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str, seed: int
-) -> None:
-    monkeypatch.setattr(owner, name, mistake)
-    assert said in _first_failure("jobs", 30, first=seed)
