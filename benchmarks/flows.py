@@ -189,6 +189,33 @@ class Bench:
         used = (f"{cpu_seconds(pids) - s:.2f}" for pids, s in zip(groups, before, strict=True))
         say(f"{what}: s; CPU of workers, members", f"{took_s:.2f}; {', '.join(used)}")
 
+    def chat(self) -> None:
+        def until_asleep(handle: Any, times: int) -> None:
+            self.until(lambda: (job := handle.status().job) is not None and job.snoozes >= times)
+
+        for count in (MANY // 100, 3 * MANY // 100, MANY // 10):
+            until_asleep(handle := jobs.chat.enqueue(count), 1)
+            before_s = cpu_seconds(self.worker_pids())
+            for turn in range(10):
+                handle.signal("turn", True)
+                until_asleep(handle, turn + 2)
+            turn_ms = 100 * (cpu_seconds(self.worker_pids()) - before_s)
+            say(f"a turn of a chat after {count:,} messages: ms of CPU", f"{turn_ms:.0f}")
+            handle.signal("turn", False)
+
+    def check(self) -> None:
+        for count in (MANY // 10, MANY):
+            more = range(self.keys("queue/loop/later/"), count)
+            jobs.app.enqueue_many(map(jobs.order.call, more))
+            self.until(lambda: self.keys("queue/loop/later/") == count)  # noqa: B023 - used at once
+            command = ("-m", "coord.cli", "job", "check", "-A", "benchmarks.flows_app:app")
+            start_s = time.perf_counter()
+            pid = os.posix_spawn(sys.executable, [sys.executable, *command], os.environ)
+            _, status, used = os.wait4(pid, 0)
+            assert status == 0
+            times = f"{time.perf_counter() - start_s:.1f}; {used.ru_utime + used.ru_stime:.1f}"
+            say(f"check of {count:,} jobs: s; CPU; most MiB", f"{times}; {used.ru_maxrss >> 10}")
+
     def stream(self) -> None:
         took_s = timed(lambda: list(jobs.talker.enqueue(MANY).stream()))
         say(f"{MANY:,} items from a step to a reader: s", f"{took_s:.1f}")
@@ -232,6 +259,8 @@ PARTS = (
     "kit",
     "cpu",
     "fan_out",
+    "chat",
+    "check",
     "stream",
 )
 

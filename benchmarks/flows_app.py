@@ -2,6 +2,7 @@
 
 import os
 import time
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from coord.workers import App, AsyncFlow, Backoff, Flow
@@ -99,10 +100,35 @@ def talk(flow: Flow, count: int) -> None:
         flow.emit("token ")
 
 
+@dataclass
+class Message:
+    role: str
+    text: str
+
+
+def reply(messages: list[Message]) -> Message:
+    return Message("assistant", f"{len(messages):1000}")
+
+
+@app.job(result_ttl_ms=600_000)
+def chat(flow: Flow, count: int) -> None:
+    """Pass the growing list of messages to each step; after `count` of them, wait for each turn."""
+    messages: list[Message] = []
+    while len(messages) < count or flow.wait("turn", bool):
+        messages.append(flow.step(reply, messages))
+
+
+@app.job(queue="loop")
+async def order(flow: AsyncFlow, number: int) -> None:
+    await flow.step(same_async, number)
+    await flow.wait("packed")
+
+
 loop_app = App()
 """Only the coroutines, so that its worker starts no process per slot."""
 loop_app.job(steps_async.function)
 loop_app.job(sleeper.function)
+loop_app.job(order.function)
 
 kit_app = App()
 
