@@ -33,7 +33,6 @@ from coord.workers.flows.classes import (
 from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.records import Record
-from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.source import qualified_name
 from coord.workers.flows.steps import BadValue, check_size, decode_value, message_of, pack_value
 
@@ -105,11 +104,13 @@ class Values:
             value = _converted(packed, kind)
         return with_stable_sets(value)
 
-    def changed_fields(self, record: Record, call: Call, name: str) -> list[str]:
+    def changed_fields(
+        self, record: Record, arguments: Mapping[str, object], name: str
+    ) -> list[str]:
         """Return the fields in which an argument differs from its summary, if that tells."""
         with suppress(*UNREADABLE_VALUE, msgspec.DecodeError, KeyError):
             old = _unpack(unseal(self._codecs, record.arguments))[name]
-            new = _unpack(_pack(_summary(value := call.arguments[name])))
+            new = _unpack(_pack(_summary(value := arguments[name])))
             if isinstance(old, dict) and isinstance(new, dict):
                 fields = field_names(type(value)) or ()
                 return [f"{name}.{each}" for each in fields if old.get(each) != new.get(each)]

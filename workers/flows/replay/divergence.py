@@ -5,7 +5,7 @@ has decided. A decision is written into the records that it concerns, and is the
 never applies to a later release.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from itertools import chain, islice
 
 from attrs import frozen
@@ -82,7 +82,7 @@ class Rule:
         self,
         journal: Journal,
         matcher: Matcher,
-        fields_of: Callable[[Record, Call, str], Iterable[str]],
+        fields_of: Callable[[Record, Mapping[str, object], str], Iterable[str]],
     ) -> None:
         self._journal = journal
         self._matcher = matcher
@@ -305,7 +305,7 @@ class Rule:
         problem, record = f"{call.label} at {call.line} {text} {entry.label}", entry.record
         if text == ARGUMENTS and not record.is_legacy:
             names = differing(record.parts, call.parts, call.defaults(record.parts))
-            paths = (p for n in names for p in self._fields_of(record, call, n) or [n])
+            paths = (p for n in names for p in self._fields_of(record, call.arguments, n) or [n])
             shown = ", ".join(f"`{each.removeprefix(READ)}`" for each in islice(paths, 5))
             problem += f", in {shown}" if shown else ""
         resolution = resolution_name(call.label, call.line, entry.label)

@@ -11,16 +11,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from types import CodeType
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TypeVar, cast
 
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import RESOLUTIONS, Kind, Record, Status
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.source import callers, calling_frame, is_library, short_hash
 from coord.workers.flows.steps import Step, closure_of, decode_value, is_immutable
-
-if TYPE_CHECKING:
-    from coord.workers.flows.replay.run import Run
 
 T = TypeVar("T")
 _QUESTIONS = (
@@ -90,11 +87,17 @@ class Draws:
     that, it does no harm that another interpreter finds other names, and so no record.
     """
 
-    def __init__(self, run: "Run") -> None:
-        self._run = run
+    def __init__(
+        self,
+        journal: Mapping[str, Record],
+        module: str,
+        key: Callable[[str], str],
+        keyed: Callable[[bytes], bytes],
+    ) -> None:
+        self._journal, self._module, self._key, self._keyed = journal, module, key, keyed
         self._records = {
             (name.rpartition("#")[0], each.digest, each.occurrence): name
-            for name, each in run.journal.records.items()
+            for name, each in journal.items()
             if each.kind is Kind.RANDOM
         }
         self.sequences = {sequence for sequence, _, _ in self._records}
@@ -104,27 +107,25 @@ class Draws:
 
     def value(self, sequence: str, bits: int | None, value: T, make: Callable[[Random], T]) -> T:
         """Return the value of a draw: `value` is next in its sequence, and `make` draws another."""
-        run, frames = self._run, list(callers(calling_frame()))
-        frames = [each for each in frames if not is_library(each, run.declared.module)] or frames[
-            :1
-        ]
+        frames = list(callers(calling_frame()))
+        frames = [each for each in frames if not is_library(each, self._module)] or frames[:1]
         names = frozenset[str]().union(*(_names(f.f_code).get(f.f_lineno, ()) for f in frames))
         line, name = (sequence, names), ""
         self._counts[line] += 1
         if self._counts[line] <= _RECORDED_DRAWS or self._counts[line].bit_count() == 1:
             self._counts[line, bits] += 1
             digest, count = digest_of((names, bits)), self._counts[line, bits]
-            keys = ((sequence, each, count) for each in (digest, run.keyed(digest)))
+            keys = ((sequence, each, count) for each in (digest, self._keyed(digest)))
             name = next((self._records[key] for key in keys if key in self._records), "")
-        if (record := run.journal.records.get(name)) is None:
+        if (record := self._journal.get(name)) is None:
             # After a shift, the sequence would repeat values that other draws have kept.
             source = self._own_seeds.get(line) or self._shifted.get(sequence)
             return make(source) if source else value
-        source = self._own_seeds[line] = Random(run.key(f"{name}/seed")) if record.hint else None
+        source = self._own_seeds[line] = Random(self._key(f"{name}/seed")) if record.hint else None
         if source:
             make(source)
         if (kept := decode_value(record.value)) != value:
-            self._shifted.setdefault(sequence, Random(run.key(f"{sequence}/shifted")))
+            self._shifted.setdefault(sequence, Random(self._key(f"{sequence}/shifted")))
         return cast("T", kept)
 
 

@@ -150,7 +150,7 @@ class Run:
     @cached_property
     def old_draws(self) -> Draws:
         """The random values that an earlier version has recorded."""
-        return Draws(self)
+        return Draws(self.journal.records, self.declared.module, self.key, self.keyed)
 
     @property
     def is_frozen(self) -> bool:
