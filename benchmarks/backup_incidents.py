@@ -296,7 +296,7 @@ class Incident:
         point = Point(end, member.read(op.HashState(end.revision)).digest)
         newest = replay.restore(self._archive, cluster=member.cluster)
         assert replay.keys_hash(newest.store) == point.digest, "saved, but not restorable"
-        with contextlib.suppress(Misuse):
+        with contextlib.suppress(Misuse) if follower.fork else contextlib.nullcontext():
             assert replay.restore(self._archive).cluster == member.cluster, "a restore has guessed"
         self._has_cause |= bool(follower.fork)
         self._points.append(point)
@@ -337,7 +337,9 @@ class Incident:
             self._mend()
 
     def _mend(self) -> None:
-        """Do what the messages say."""
+        """Do what the messages say, after the follower has met the damage by itself."""
+        self.unix_ms += 1_000
+        self._saved(self._production)
         self._drills, self.unix_ms = [], self.unix_ms + 1_000
         if self._saved(self._production, Wishes(takes_over=True, accepts_loss=True)):
             assert not (faults := list(self._faults())), f"the alarm stays: {faults}"
