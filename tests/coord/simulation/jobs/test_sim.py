@@ -161,8 +161,8 @@ async def _never(*_: object) -> None:
     ("owner", "name", "mistake", "said", "seed"),
     [
         (Replay, "_restore", _forgetting_steps, "ran again", 55),
-        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim", 10),
-        (recorder.Recorder, "_noted", _no_notes, "was made twice", 10),
+        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim", 119),
+        (recorder.Recorder, "_noted", _no_notes, "was made twice", 152),
         (_Waker, "_until_ended", _never, "still wait", 26),
         (FlowKeys, "forgetting", lambda keys, **_: (), "has ended, and has left", 55),
     ],
