@@ -7,20 +7,14 @@ SEEDS ?= 1000
 SECONDS ?= 60
 # Number of test processes; most tests spend their time waiting for processes they start.
 TESTERS ?= 3
-PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
-LONG := tests/coord/simulation tests/coord/testing tests/workers/testing tests/integration
-LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
-LONG += tests/platforms tests/web tests/docs
-TESTS = $(addprefix --ignore=,$(LONG) tests/house)
-PLANTED := tests/coord/simulation/cluster/test_planted_bugs.py tests/coord/simulation/cluster/test_planted_member_bugs.py
-PLANTED += tests/coord/simulation/recipes/test_planted_bugs.py
-# With these, CI would exceed its 25 minutes.
-HEAVY := $(patsubst %,tests/integration/test_%.py,bench blocked_loop doctor_members members operations sick_machines tls)
-HEAVY += $(patsubst %,tests/web/test_%.py,examples frameworks telemetry)
-HEAVY += $(patsubst %,tests/workers/worker/test_%.py,claims_of_workers outcomes)
-HEAVY += $(patsubst %,tests/coord/simulation/cluster/test_%.py,found planted_disk_bugs planted_resource_bugs)
-HEAVY += tests/docs/test_command_examples.py
-HEAVY += tests/examples/test_examples.py tests/workers/console/test_understanding.py
+PARALLEL = -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python -m pytest $(PARALLEL)
+FULL_PYTEST = PYTHONDONTWRITEBYTECODE= $(FULL_VENV)/bin/python -m pytest $(PARALLEL) --no-skips
+TESTS = -m "not long"
+# All extras, and all that tests compare with. `make test` and `make check` must pass without them.
+FULL_VENV := build/full-venv
+FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
+export PATH := $(PATH):$(CURDIR)/build/programs/bin
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 PATHS := $(wildcard coord tests examples benchmarks)
@@ -41,6 +35,17 @@ $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@VENV=$(VENV) PYTHON="$(PYTHON)" .ci/set-up
 	@touch $@
 
+$(FULL_VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
+	@VENV=$(FULL_VENV) PYTHON="$(PYTHON)" WITH_UV=1 .ci/set-up
+	$(FULL_VENV)/bin/uv pip install --quiet --python $(FULL_VENV) --compile-bytecode \
+	    --requirements pyproject.toml --all-extras $(addprefix --group=,$(FULL_GROUPS))
+	@touch $@
+
+full-environment: $(FULL_VENV)/.stamp
+	@.ci/programs
+	@$(MAKE) --no-print-directory $(TYPESCRIPT)/node_modules/.stamp
+	@$(FULL_VENV)/bin/python -m compileall -q coord transport recipes workers
+
 $(DEMO_VENV)/.stamp: requirements-dev.lock .ci/demo-packages .ci/set-up
 	@VENV=$(DEMO_VENV) PYTHON="$(PYTHON)" .ci/set-up demo
 	@touch $@
@@ -56,7 +61,8 @@ $(NODE_BIN)/.stamp: .ci/console/package-lock.json
 	@touch $@
 
 $(TYPESCRIPT)/node_modules/.stamp: $(TYPESCRIPT)/package-lock.json
-	if command -v npm >/dev/null; then npm ci --prefix $(TYPESCRIPT) --ignore-scripts --no-audit --no-fund --loglevel error && touch $@; fi
+	npm ci --prefix $(TYPESCRIPT) --ignore-scripts --no-audit --no-fund --loglevel error
+	@touch $@
 
 # In an environment of its own, so that its pytest plugin stays out of the other tests.
 build/schemathesis/bin/st: | $(VENV)/.stamp
@@ -77,7 +83,7 @@ build/mermaid/node_modules:
 demo: $(DEMO_VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
 	PYTHONDONTWRITEBYTECODE= $(DEMO_VENV)/bin/python -m coord.cli demo index $(OPTIONS)
 
-test: bytecode ## run the tests, except those of test-long and check
+test: bytecode ## run the quick tests; test-all runs all
 	$(PYTEST) $(TESTS)
 
 check: bytecode check-console ## run linters, type checks, import contracts and house rules
@@ -119,13 +125,9 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/perf
 
 ##@ More tests
 
-test-long: test-medium test-heavy ## run the simulations, and the tests that start clusters, workers and browsers
-
-test-medium: bytecode $(TYPESCRIPT)/node_modules/.stamp ## run the part of test-long that CI runs
-	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED) $(HEAVY)) $(LONG)
-
-test-heavy: bytecode ## run the rest of test-long
-	$(PYTEST) --timeout 300 $(HEAVY)
+test-all: full-environment ## run both tiers of tests, and fail on a skip; installs servers and a browser
+	$(FULL_PYTEST) --timeout 300 -m long; status=$$?; \
+	    $(MAKE) --no-print-directory test PYTEST="$(FULL_PYTEST)" && exit $$status
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
 	$(INSTALL) --group coverage
@@ -137,13 +139,13 @@ test-macos: ## run `make test` under a mask that makes Linux look like macOS
 	$(MACOS) $(MAKE) test
 
 test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
-	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py on_call.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
+	KEYBOARD=1 $(PYTEST) --timeout 300 $(addprefix tests/workers/console/test_,every_action.py on_call.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
 
 test-openapi: bytecode build/schemathesis/bin/st ## check the HTTP API against its description with Schemathesis, which gets OPTIONS
 	$(BIN)/python -m tests.workers.console.v1.conformance build/schemathesis/bin/st $(OPTIONS)
 
-test-web: ## test the web integrations, also with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
-	@PYTHON="$(PYTHON)" .ci/test-web
+test-web: full-environment ## test only the web integrations, with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
+	$(FULL_PYTEST) --timeout 900 tests/web
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
 	$(INSTALL) --group bench pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
@@ -156,7 +158,7 @@ test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while 
 	$(BIN)/python -m benchmarks.kubernetes
 
 test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills, or DRILLS; needs root
-	$(INSTALL) kubernetes-validate
+	$(INSTALL) --group chart-tests
 	$(PYTEST) tests/house/test_chart*.py tests/house/test_alerts.py
 	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
 	    $(BIN)/python -m benchmarks.chart $$root $(DRILLS); code=$$?; rm -rf $$root; exit $$code
@@ -199,9 +201,6 @@ sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job fe
 sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays
 	$(BIN)/python -m coord.simulation.edits --seeds $(SEEDS)
-
-test-planted: bytecode ## check that the simulators find mistakes planted in Raft, clients and recipes
-	$(PYTEST) --timeout 600 $(PLANTED)
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
 	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)

@@ -11,7 +11,7 @@ from coord.simulation.chaos.jobs.plan import Plan
 from coord.testing.local_cluster import started_cluster
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.integration
 def test_every_job_ends_once_though_processes_are_killed_and_frozen(tmp_path: Path) -> None:
     plan = Plan(seconds=12.0, rate=100.0, hit_every_s=1.5)

@@ -8,10 +8,10 @@ import pytest
 
 from benchmarks.compare_etcd import missing
 
-pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.long]
 
 
-@pytest.mark.skipif(bool(missing()), reason=f"this machine has no {missing()}")
+@pytest.mark.skipif(bool(missing()), reason=f"needs {missing()}")
 def test_short_runs_of_all_loads_meet_the_floors_and_nothing_fails() -> None:
     ran = subprocess.run(
         [

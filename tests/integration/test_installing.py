@@ -18,7 +18,7 @@ import pytest
 
 from coord.testing.local_cluster import started_cluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 ROOT = Path(__file__).resolve().parents[2]
 OWN = ("workers", "recipes", "transport")

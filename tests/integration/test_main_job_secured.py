@@ -19,7 +19,7 @@ from tests.transport.certificates import Authority, authority
 
 __all__ = ["authority"]
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 ALL = Permission(Access.READWRITE, b"\0", b"\0")
 

@@ -25,7 +25,7 @@ class Machine:
         if self.is_masked:
             self.environment |= {"MASK": system, "PYTHONPATH": str(MASK)}
         elif system != sys.platform:
-            pytest.skip("the mask needs Linux")
+            pytest.skip("this machine has no Linux, which the mask needs")
         self._stack = stack
 
     def start(self, *words: str, **environment: str) -> subprocess.Popen[str]:

@@ -93,7 +93,7 @@ def test_a_killed_worker_takes_a_stuck_child_and_its_programs_along(mac, cluster
 
 def test_a_worker_that_wakes_ends_the_job_that_others_have_by_now(mac, cluster):
     if not mac.is_masked:
-        pytest.skip("needs a machine that sleeps on demand")
+        pytest.skip("this machine does not sleep on demand")
     mac.environment |= {"COORD_ENDPOINTS": cluster.endpoints, "SPACE": "woken/"}
     worker, pids = hanging_job(mac, "--ttl", "600", MASK_SLEEP_S=HOUR)
     worker.send_signal(signal.SIGPROF)
@@ -102,7 +102,7 @@ def test_a_worker_that_wakes_ends_the_job_that_others_have_by_now(mac, cluster):
 
 def test_the_holder_of_a_lock_that_wakes_ends_its_command_and_what_that_started(mac, cluster):
     if not mac.is_masked:
-        pytest.skip("needs a machine that sleeps on demand")
+        pytest.skip("this machine does not sleep on demand")
     command = ("sh", "-c", "sleep 600 & echo started $!; wait")
     holder = mac.start(
         *COORD, "lock", "door", "--ttl", "600", "--", *command,
@@ -118,7 +118,7 @@ def test_the_holder_of_a_lock_that_wakes_ends_its_command_and_what_that_started(
 
 def test_an_alarm_rings_when_the_machine_wakes_after_its_time(mac):
     if not mac.is_masked:
-        pytest.skip("needs a machine that sleeps on demand")
+        pytest.skip("this machine does not sleep on demand")
     script = """
 import asyncio, masked_kqueue
 from coord.client.clock import Alarm, boot_s

@@ -8,7 +8,7 @@ import pytest
 from coord.transport.tcp_counts import TcpCounts, tcp_counts
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts them")
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine does not count them")
 def test_packets_of_a_tcp_connection_are_counted() -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as server,

@@ -32,7 +32,7 @@ def test_a_private_key_that_others_may_touch_is_refused_with_the_command(
     TlsContext(files, listens=True).current()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="makes a file of root's")
+@pytest.mark.skipif(os.geteuid() != 0, reason="this machine lets only root make a file of root's")
 def test_root_may_hand_a_private_key_to_a_service_by_its_group(
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -44,7 +44,7 @@ def test_root_may_hand_a_private_key_to_a_service_by_its_group(
     assert "chmod 600" in _refused(files)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="makes a file of root's")
+@pytest.mark.skipif(os.geteuid() != 0, reason="this machine lets only root make a file of root's")
 @pytest.mark.parametrize("user", [0, 1000])
 def test_the_advice_for_a_secret_volume_helps(
     authority: Authority, monkeypatch: pytest.MonkeyPatch, user: int

@@ -103,7 +103,7 @@ def test_a_client_reaches_a_node_over_ipv6_where_there_is_any() -> None:
     try:
         node = open_node_transport("tcp://127.0.0.1:0", "tcp://[::1]:0")
     except TransportError:
-        pytest.skip("no IPv6 on this machine")
+        pytest.skip("this machine has no IPv6")
     dialer = ZmqDialer()
     channel = dialer.dial(node.listener.address)
     end_s = time.monotonic() + PATIENCE_MS / 1000
@@ -124,7 +124,7 @@ def test_where_the_system_refuses_to_raise_the_file_limit_it_stays(
     assert raise_file_limit() == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="tests/platforms has that of macOS")
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine is left to tests/platforms")
 def test_the_file_limit_is_raised_to_what_the_system_allows() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(256, before[1]), before[1]))

@@ -145,7 +145,7 @@ def drain(socket: Socket, into: list[bytes]) -> list[bytes]:
 @pytest.fixture(params=["tcp", "ipc", "abstract"])
 def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
     if request.param == "abstract" and sys.platform != "linux":
-        pytest.skip("only Linux knows local addresses that are no files")
+        pytest.skip("this machine knows no local addresses that are no files")
     made = World(request.param, tmp_path)
     yield made
     made.close()

@@ -16,7 +16,7 @@ from tests.databases import Database, is_installed, started_database
 HERE = Path(__file__).parent
 IS_INSTALLED = all(map(importlib.util.find_spec, ("django", "litestar", "sentry_sdk")))
 collect_ignore_glob = ["django_site/*"] if IS_INSTALLED else ["*"]
-collect_ignore = [] if os.environ.get("WEB_SERVICES") else ["services"]  # see `make test-web`
+collect_ignore = [] if importlib.util.find_spec("wagtail") else ["services"]  # see `make test-web`
 
 
 @pytest.fixture(scope="session")
@@ -33,7 +33,7 @@ def server() -> Iterator[Callable[[str], Database]]:
 
         def get(kind: str) -> Database:
             if not is_installed(kind):
-                pytest.skip(f"no {kind} on this machine")
+                pytest.skip(f"needs {kind}")
             if kind not in started:
                 started[kind] = stack.enter_context(started_database(kind))
             return started[kind]

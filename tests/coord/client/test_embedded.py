@@ -102,7 +102,7 @@ def test_its_process_finds_modules_as_the_program_does_but_not_in_the_programs_f
         assert _module_folders() == expected
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, clients restart it a moment later")
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine restarts it a moment later")
 def test_a_process_that_is_dead_but_not_yet_gone_is_told_from_one_that_runs() -> None:
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
         end_s = time.monotonic() + 10.0

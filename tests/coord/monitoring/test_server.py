@@ -199,7 +199,7 @@ def ask_securely(served: HttpServer, context: ssl.SSLContext) -> bytes:
         connection.close()
 
 
-@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6")
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
 def test_a_star_means_both_kinds_of_addresses() -> None:
     running = HttpServer("http://*:0", {})
     try:

@@ -22,7 +22,7 @@ def test_the_end_of_a_process_is_noticed():
     assert wait_for_exit(process.pid, 0)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems have no such versions")
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
 def test_also_where_the_kernel_does_not_announce_it(monkeypatch):
     def refuse(*_):
         raise OSError(errno.ENOSYS, "no pidfd")

@@ -6,7 +6,7 @@ from coord.workers import Cron, Job, Schedule, ScheduleStore
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.v1.service import APP, app
 
-pytestmark = [*IN_BROWSER, pytest.mark.slow]
+pytestmark = [*IN_BROWSER, pytest.mark.long]
 
 
 def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, tmp_path, page):

@@ -145,7 +145,7 @@ def test_pipelines_are_filtered_and_listed_newest_first(browser: Browser) -> Non
         assert [each["title"][:11] for each in found["pipelines"]] == [f"etl of {year}"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: Page) -> None:
     schedule = Schedule("nightly", Job("send"), YEARLY, "mail")
     served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))

@@ -375,7 +375,7 @@ async def tasks_killed_at_random(seed: int) -> None:
     assert len({name for name, _ in shop.effects}) == 13, (seed, Counter(shop.effects))
 
 
-@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(1_000), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(1_000), marks=pytest.mark.long)])
 def test_tasks_that_are_killed_at_random_repeat_no_recorded_step(seeds: range) -> None:
     for seed in seeds:
         asyncio.run(tasks_killed_at_random(seed))
@@ -430,7 +430,7 @@ async def last_children_end_together() -> None:
         assert bytes((await world.store.wait(job_id)).result) == b"3"
 
 
-@pytest.mark.parametrize("times", [3, pytest.param(1_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("times", [3, pytest.param(1_000, marks=pytest.mark.long)])
 def test_a_parent_wakes_whose_last_children_end_in_one_transaction(times: int) -> None:
     for _ in range(times):
         asyncio.run(last_children_end_together())

@@ -19,7 +19,9 @@ from tests.processes import is_gone
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.usefixtures("app"),
-    pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),
+    pytest.mark.skipif(
+        sys.platform != "linux", reason="this machine has no Linux, where workers fork"
+    ),
 ]
 APP, PRELOAD = "preload_app:app", {"preload": True}
 

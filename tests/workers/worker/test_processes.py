@@ -158,7 +158,7 @@ def fill(pipe: int) -> None:
     os.close(own)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="opens a pipe a second time")
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine cannot open a pipe again")
 def test_a_worker_ends_though_nobody_reads_its_log(shop: Shop) -> None:
     unread, log = os.pipe()
     worker = shop.worker("w", log=log)

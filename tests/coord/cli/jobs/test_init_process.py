@@ -31,14 +31,14 @@ time.sleep(20)
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="containers are Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
 def test_process_1_collects_what_is_left_behind_and_hands_signals_on() -> None:
     try:
         able = subprocess.run([*OWN_IDS, "true"], capture_output=True, timeout=20).returncode == 0
     except FileNotFoundError:
         able = False
     if not able:
-        pytest.skip("needs root, for process ids of its own")
+        pytest.skip("this machine gives no process ids of its own without root")
     command = [*OWN_IDS, sys.executable, "-c", PROGRAM]
     found = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert (found.returncode, found.stderr) == (7, "")

@@ -11,7 +11,7 @@ import pytest
 from coord.process.exits import wait_for_exit
 from tests.processes import runs
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="what is here needs Linux")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="this machine has no Linux")
 
 HOLDER = """
 import asyncio, sys
@@ -77,7 +77,7 @@ def test_when_the_hold_ends_first_so_does_all(tmp_path: Path) -> None:
         assert not runs(pid)
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="only root changes its user")
+@pytest.mark.skipif(os.getuid() != 0, reason="this machine lets only root change its user")
 def test_a_command_that_changes_its_user_ends_with_its_holder(tmp_path: Path) -> None:
     code = "import os, time; os.setuid(1234); print(os.getpid(), flush=True)"
     with hold(tmp_path, sys.executable, "-c", f"{code}; time.sleep(60)") as holder:

@@ -11,7 +11,7 @@ from coord.node.server.affinity import Affinity
 
 pytestmark = pytest.mark.skipif(
     not hasattr(os, "sched_setaffinity") or len(os.sched_getaffinity(0)) < 2,
-    reason="needs Linux and two processors",
+    reason="this machine has no Linux or only one processor",
 )
 
 _LATER_MS = 10_000.0

@@ -149,7 +149,7 @@ def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
     assert "reliable" in _first_failure(_whole, 20, first=4)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_commit_by_counting_entries_of_older_terms_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
@@ -172,7 +172,7 @@ def test_commit_by_counting_entries_of_older_terms_is_noticed(
     assert "leader completeness" in failure or "has committed" in failure
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_reads_without_a_proof_of_leadership_are_noticed(
     monkeypatch: pytest.MonkeyPatch,

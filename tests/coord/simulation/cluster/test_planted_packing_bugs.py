@@ -33,7 +33,7 @@ def test_a_write_that_leaves_its_key_packed_is_noticed(monkeypatch: pytest.Monke
         _run_worlds()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_lease_that_ends_without_its_packed_keys_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -54,7 +54,7 @@ def test_a_snapshot_that_forgets_packed_keys_is_noticed(monkeypatch: pytest.Monk
         _run_worlds()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_packing_keys_of_the_history_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     test = PackingSettings.test
 

@@ -71,7 +71,7 @@ def test_a_failing_seed_is_printed_with_its_replay(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.integration
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_seed_gives_the_same_run_in_any_process(seed: int) -> None:
     told = subprocess.run(

@@ -23,7 +23,7 @@ from coord.workers.schedules import plan as schedule_plan
 from coord.workers.schedules.edits import EditContext
 from coord.workers.worker.held_job import HeldJob
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 _SEEDS = 1_000  # searched if the known seed of a mistake no longer finds it
 Plant = Callable[[pytest.MonkeyPatch], None]
 

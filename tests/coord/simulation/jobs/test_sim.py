@@ -61,7 +61,7 @@ def _first_failure(name: str, seeds: int, first: int = 0) -> str:
     return ""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     honest = QueueFetcher.claiming
 
@@ -72,7 +72,7 @@ def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.M
     assert "claimed while shut" in _first_failure("gated jobs", 8)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def end(*args: Any) -> Move:
         return Move((), end_held(*args).ops)
@@ -87,14 +87,14 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
     assert "job " in _first_failure("jobs", 12, first=12)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     for counting in ("promise", "occupy"):
         monkeypatch.setattr(Usage, counting, lambda *_: None)
     assert "one too many under" in _first_failure("limited jobs", 8)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     honest = DueChore.__init__
 
@@ -105,7 +105,7 @@ def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -
     assert "in line at" in _first_failure("jobs", 8)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_steward_that_forgets_when_to_look_again_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -116,7 +116,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
     assert "still wait" in _first_failure("limited jobs", 12)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -133,7 +133,7 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     assert "was made twice" in _first_failure("jobs", 20)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_durable_functions_keep_their_promises() -> None:
     outcome = run_seed(10, ["durable functions"])
     assert outcome.failure == ""
@@ -156,7 +156,7 @@ async def _never(*_: object) -> None:
     """Wake nobody."""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("owner", "name", "mistake", "said", "seed"),
     [

@@ -131,7 +131,7 @@ def test_an_office_taken_away_by_a_campaign_given_up_is_noticed(
     assert "but it ended at" in _first_failure("office", 30, without="stand")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_wait_that_may_miss_what_it_waits_for_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -164,7 +164,7 @@ def test_a_completion_by_a_former_holder_is_noticed(monkeypatch: pytest.MonkeyPa
     assert "queue: " in _first_failure("queue", 20)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_put_repeated_in_doubt_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     put = Queue.put
 
@@ -179,7 +179,7 @@ def test_a_put_repeated_in_doubt_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
     assert "queue: " in _first_failure("queue", 30)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_claims_nobody_knows_of_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(_: object) -> list[object]:
         return []
@@ -188,7 +188,7 @@ def test_claims_nobody_knows_of_are_noticed(monkeypatch: pytest.MonkeyPatch) -> 
     assert "liveness" in _first_failure("queue", 40, first=35)  # one seed in four shows it
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_taking_from_a_queue_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.gates.gate.SizeGate, "guard", _nothing_to_compare)
     assert "gated queue: taken" in _first_failure("gated queue", 10)

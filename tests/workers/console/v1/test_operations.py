@@ -434,7 +434,7 @@ def test_refusals_of_the_protocol_are_json(api):
 
 
 @pytest.mark.foreign
-@pytest.mark.skipif(not (EXAMPLE / "node_modules").exists(), reason="make test-medium installs it")
+@pytest.mark.skipif(not (EXAMPLE / "node_modules").exists(), reason="make test-all installs it")
 def test_the_typescript_example_runs_with_a_generated_client(api, proxy):
     environment = os.environ | {"COORD_URL": proxy, "COORD_TOKEN": api.tokens["operator"]}
     for script in ("build", "start"):

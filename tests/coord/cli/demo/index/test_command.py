@@ -15,7 +15,7 @@ from coord.cli.demo.index.director import CHANGES
 from coord.process.exits import wait_for_exit
 from tests.processes import command_lines
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 START = (
     "from coord.cli.demo.command import demo; from coord.cli.main import main;"
