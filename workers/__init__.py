@@ -18,7 +18,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.facade.app": "App",
         "coord.workers.app.batch_function": "BadOutcomes",
         "coord.workers.app.builder": "Output PipelineBuilder",
-        "coord.workers.commands": "command_job",
+        "coord.workers.command_jobs": "command_job",
         "coord.workers.app.call": "Call Sending",
         "coord.workers.app.context": "Context NoRetry Retry Skip Snooze current_job",
         "coord.workers.app.handle": "AsyncJobHandle JobHandle JobResult",

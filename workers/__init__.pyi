@@ -30,7 +30,7 @@ from coord.workers.codecs.codec import Undecodable as Undecodable
 from coord.workers.codecs.compression import Compression as Compression
 from coord.workers.codecs.encryption import Encryption as Encryption
 from coord.workers.codecs.large_values import LargeValues as LargeValues
-from coord.workers.commands import command_job as command_job
+from coord.workers.command_jobs import command_job as command_job
 from coord.workers.errors import AppNotFound as AppNotFound
 from coord.workers.errors import BackfillInProgress as BackfillInProgress
 from coord.workers.errors import BadArguments as BadArguments

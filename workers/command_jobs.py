@@ -2,7 +2,7 @@
 
 `command_job` declares it in an application. `app` has nothing else, for a crontab without Python:
 
-    COORD_ALLOW_COMMANDS=dbt,rsync coord worker start -A coord.workers.commands:app
+    COORD_ALLOW_COMMANDS=dbt,rsync coord worker start -A coord.workers.command_jobs:app
 """
 
 import os
