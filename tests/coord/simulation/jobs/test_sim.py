@@ -11,9 +11,12 @@ import coord.workers.jobs.enqueue
 from coord.client import ops
 from coord.errors import MaybeDone
 from coord.protocol.requests import Column, ForEach, Txn
+from coord.simulation.cluster.faults import ClientCut, Fault, Swarm
 from coord.simulation.jobs.__main__ import main
 from coord.simulation.jobs.campaign import parts_of, run_seed
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
+from coord.simulation.recipes import campaign
+from coord.simulation.recipes.player import Manners
 from coord.workers.flows import recorder
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.waker import _Waker
@@ -84,7 +87,14 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(settlement, "end_held", end)
     monkeypatch.setattr(committer, "end_many", end_rows)
-    assert "job " in _first_failure("jobs", 12, first=12)
+    # Few drawn runs have a worker that is cut off beyond its lease with a verdict in hand.
+    swarm = Swarm(nodes=1, fault_ms=3_000.0, drift=(1.0,), clients=0, history_revisions=2_000)
+    manners = Manners(players=3, ttl_ms=300, think_ms=40.0)
+    cuts = tuple(Fault(300.0 + 400 * n, ClientCut(n % 3, 600.0)) for n in range(6))
+    monkeypatch.setattr(
+        campaign, "draw_run", lambda seed, parts: campaign.Run(swarm, cuts, manners, parts)
+    )
+    assert "Violation: revision" in _first_failure("jobs", 12, first=1)
 
 
 @pytest.mark.long
