@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.workers import App, JobFailed, Kit, PipelineBuilder, command_job, commands
+from coord.workers import App, JobFailed, Kit, PipelineBuilder, command_job, command_jobs
 
 app = App()
 command = command_job(app, allow=("sh", "echo", sys.executable), max_attempts=1)
@@ -52,9 +52,9 @@ def test_a_worker_runs_only_the_programs_that_it_allows(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("COORD_ALLOW_COMMANDS", "echo, mkdir")
-    with Kit(commands.app) as kit:
-        commands.command.enqueue(f"mkdir {shlex.quote(str(tmp_path / 'allowed'))}")
-        refused = commands.command.enqueue(f"touch {shlex.quote(str(tmp_path / 'refused'))}")
+    with Kit(command_jobs.app) as kit:
+        command_jobs.command.enqueue(f"mkdir {shlex.quote(str(tmp_path / 'allowed'))}")
+        refused = command_jobs.command.enqueue(f"touch {shlex.quote(str(tmp_path / 'refused'))}")
         kit.run()
         assert [each.name for each in tmp_path.iterdir()] == ["allowed"]
         assert refused.status().state.value != "done"
@@ -75,5 +75,5 @@ def test_a_cancelled_command_gets_sigterm_and_does_not_count_as_done(tmp_path: P
         cancelled = property(lambda _: ready.exists())
 
     with pytest.raises(ChildProcessError, match="ended with 0"):
-        commands._run(Cancelling(), [sys.executable, "-c", program, str(ready), str(trapped)])  # type: ignore[arg-type]
+        command_jobs._run(Cancelling(), [sys.executable, "-c", program, str(ready), str(trapped)])  # type: ignore[arg-type]
     assert trapped.exists()
