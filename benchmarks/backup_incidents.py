@@ -94,7 +94,7 @@ class Member:
         storage.recovered = Recovered(HardState(term, 0, 0), meta, folder.entries)
         storage.open_snapshot = lambda: iter(folder.snapshot)  # type: ignore[method-assign]
         self._lone = LoneNode(storage, folder.next_seq, cluster=folder.cluster, lineage=CLUSTER)
-        self._lone.node.parts.vitals.unix_ms = lambda: incident.unix_ms  # type: ignore[method-assign]
+        self._lone.node.parts.vitals.unix_ms = lambda: incident.unix_ms
 
     def folder(self) -> Folder:
         """Return a copy of its data folder."""

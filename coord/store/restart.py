@@ -9,7 +9,7 @@ A file cannot tell what happened after it was saved, including other restores. S
 from the wall clock, which advances faster than any cluster: see clock_revision.
 """
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import attrs
 from msgspec.structs import replace
@@ -164,7 +164,7 @@ def restarted(
     bump: int = REVISION_BUMP,
     values: Mapping[bytes, bytes] | None = None,
     added: Iterable[bytes] = (),
-    ended_leases: Container[int] = (),
+    ended_leases: Collection[int] = (),
 ) -> Iterator[bytes]:
     """Convert a snapshot for a new cluster, chunk by chunk.
 

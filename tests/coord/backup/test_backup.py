@@ -576,7 +576,8 @@ def test_a_backup_with_records_and_links_is_read(tmp_path):
     listing = archive.listing()
     assert (listing.settings.retention_ms, listing.writer.cluster) == (30 * DAY_MS, 77)
     assert all(archive.read_entries(log).link for log in objects(archive, Kind.LOG))
-    assert (faults(archive), replay.restore(archive).store.current(b"key").value) == ([], b"second")
+    restored = replay.restore(archive).store.current(b"key")
+    assert (faults(archive), restored and restored.value) == ([], b"second")
 
 
 def test_a_spool_of_format_1_is_read_only_by_its_cluster(tmp_path):

@@ -19,9 +19,9 @@ TAILS = st.lists(st.sampled_from([b"/", b"a", b".", b"0", b"\0", b"\xff"]), max_
 
 
 class OfOldMember(LocalClient):
-    async def txn(self, compare=(), success=(), **options):
+    async def txn(self, compare=(), success=(), failure=(), **options):
         known = [msgspec.structs.replace(each, folder_depth=0) for each in success]
-        return await super().txn(compare, known, **options)
+        return await super().txn(compare, known, failure, **options)
 
 
 @pytest.mark.parametrize("kind", [LocalClient, OfOldMember])

@@ -257,7 +257,7 @@ def test_a_program_schedules_a_call_in_one_go_whenever_it_starts() -> None:
         say("bob")
         assert app.schedules.list()[0].schedule.job.args == {"to": "bob"}
         with pytest.raises(Misuse, match="unknown field `jiter`"):
-            app.schedule("nightly", "0 3 * * *", send.call("ann"), jiter=5)
+            app.schedule("nightly", "0 3 * * *", send.call("ann"), jiter=5)  # type: ignore[call-arg]
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,7 @@ from coord.workers.gates.conditions import (
     Signal,
     Time,
 )
+from coord.workers.gates.evaluation import read_gate
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job, JobId
@@ -120,7 +121,7 @@ async def test_a_signal_is_used_up_by_the_batch_it_let_through() -> None:
 
 @in_loop
 async def test_a_job_and_its_signal_that_come_while_the_gate_opens_are_not_parted(monkeypatch):
-    world, read_gate, late = _World(), chore.read_gate, []
+    world, late = _World(), list[JobId]()
 
     async def overtaken(*arguments):
         reading = await read_gate(*arguments)

@@ -14,7 +14,7 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring import server as monitoring
-from coord.workers.monitoring.job_counts import JobNumbers
+from coord.workers.monitoring.job_counts import JobNumbers, count_jobs
 from coord.workers.monitoring.server import listen_for_http
 from coord.workers.testing.running_worker import ended, working
 from coord.workers.worker.shutdown import Urgency
@@ -110,7 +110,7 @@ async def test_a_worker_told_to_end_lives_and_is_not_ready(app: str) -> None:
 
 @in_loop
 async def test_a_slow_count_is_left_out_with_a_warning_and_serves_the_next_scrape(app, monkeypatch):
-    may_end, count_jobs, counts = asyncio.Event(), monitoring.count_jobs, []
+    may_end, counts = asyncio.Event(), []
 
     async def slowly(store):
         counts.append(await may_end.wait())

@@ -122,7 +122,9 @@ async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_sta
         await shop.lose(with_tombstone=each)
     if is_parked:
         (kv,) = (await client.get(places.queue("default").ready, prefix=True)).kvs
-        move = revoke(places, job, kv, decode_job(kv.value), ("db",))
+        stored = decode_job(kv.value)
+        assert stored
+        move = revoke(places, job, kv, stored, ("db",))
         await client.txn(move.compare, move.ops)
     shop.go.set()
     async with shop.doomed(1):

@@ -43,7 +43,7 @@ async def test_a_kill_waits_for_neighbours_and_lets_programs_clean_up(
     log, end, cleaned = (tmp_path / name for name in ("log", "end", "cleaned"))
     crew = {"cancel_grace_ms": 0, "processes": 1, "preload": True}
     async with working(store.client, APP, slots=3, crew=crew) as worker:
-        args = {"log": str(log), "until": str(end)}
+        args: dict[str, object] = {"log": str(log), "until": str(end)}
         healthy = await store.enqueue("default", Job("neighbour", args, attempts_max=1))
         blocked = await store.enqueue("default", Job("block"))
         for message in ("waiting", "blocking"):
@@ -71,7 +71,7 @@ async def test_children_are_replaced_while_busy_and_keep_their_index(
         "child_memory_bytes_kill": 150 << 20,
     }  # fmt: skip
     async with working(store.client, APP, slots=3, crew=crew):
-        args = {"log": str(tmp_path / "log"), "until": str(tmp_path / "never")}
+        args: dict[str, object] = {"log": str(tmp_path / "log"), "until": str(tmp_path / "never")}
         await store.enqueue("default", Job("neighbour", args))
         await shows(store, "waiting")
         assert len({result(await ended(store, Job("pid"))) for _ in range(5)}) == 2

@@ -29,7 +29,7 @@ async def test_jobs_go_on_or_are_paused_unless_they_are_to_stop(
         ):
             store, jobs = JobStore(client), []
             for log, limits in ((free, ()), (limited, ("db",))):
-                args = {"log": str(log), "until": str(end)}
+                args: dict[str, object] = {"log": str(log), "until": str(end)}
                 job = Job("beat", args, attempts_max=1, limits=limits)
                 jobs.append(await store.enqueue("default", job))
             await shows(store, "beating", times=2)

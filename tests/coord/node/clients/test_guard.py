@@ -331,7 +331,7 @@ def test_a_forwarded_change_is_logged_once_with_the_address_of_its_client():
     node = GuardedNode()
     lines = _audit_lines(node)
     made = change(node.node.store.mod_revision(STAMP), Stamp(True), DeleteRange(user_key("bob")))
-    frame = client_frames.encode(WriteFrame(WRITER, 1, node._next_seq, (made,)))
+    frame = client_frames.encode(WriteFrame(WRITER, 1, node.next_seq, (made,)))
     for number in (1, 2):
         forward = Forward(0, 1, 2, 1, (frame,), number, (("root", 7),), ("far",))
         node.node._frontend.on_peer_frame(forward)
@@ -425,7 +425,7 @@ def test_what_follows_a_change_in_the_same_turn_is_judged_by_it():
     root, ann = b"root's", b"route"
     node.log_in_from(root, "root")
     node.ask_from(root, WriteFrame(77, 0, 0, (OpenWriter(),)))
-    number = node._next_seq
+    number = node.next_seq
     node.send_together(
         (root, WriteFrame(77, 1, 1, (shut,))), (ann, WriteFrame(WRITER, 1, number, (Put(b"a/2"),)))
     )
@@ -491,7 +491,7 @@ def test_a_thousand_log_ins_at_once_leave_others_served(monkeypatch):
         assert isinstance(challenge, Challenge)
         said = scram.dialogue("bob", _NONCE, challenge.nonce, _SALT, _ITERATIONS)
         proofs.append((route, LogInProof(scram.proof(salted, said))))
-    put = WriteFrame(WRITER, 1, node._next_seq, (Put(b"k"),))
+    put = WriteFrame(WRITER, 1, node.next_seq, (Put(b"k"),))
     monkeypatch.setattr(scram, "salted", None)
     node.send_together(*proofs, (b"route", put))
     assert {type(answer) for route in routes for answer in node.clients.take(route)} == {LoggedIn}
