@@ -3,6 +3,7 @@
 The number of seeds is several times what the first finding took.
 """
 
+import asyncio
 from typing import Any
 
 import attrs
@@ -34,6 +35,7 @@ from coord.recipes.progress import Reporter
 from coord.recipes.queue import Claimed, Queue
 from coord.recipes.registry import Instance
 from coord.simulation.recipes import holders
+from coord.simulation.recipes.actor import Actor
 from coord.simulation.recipes.campaign import parts_named, run_seed
 
 
@@ -83,6 +85,18 @@ def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
     assert "sem: " in _first_failure("sem", 10)
 
 
+async def _take_while_others_leave(actor: Actor, wanted: holders.Wanted, session: KeptLease) -> Any:
+    """Give up several waits at once, and wait again as soon as the first of them has ended."""
+    waits = [asyncio.ensure_future(wanted.wait(session, None)) for _ in range(8)]
+    try:
+        await asyncio.sleep(0)
+    finally:
+        for wait in waits:
+            wait.cancel()
+    await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    return await wanted.wait(session, None)
+
+
 @pytest.mark.parametrize("part", ["lock", "rw"])
 def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
     part: str, monkeypatch: pytest.MonkeyPatch
@@ -92,10 +106,11 @@ def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
         if not share.users:
             self._shares(session).pop(key, None)
 
-    monkeypatch.setattr(Holds, "_forget", forget)
     # With the usual mix of waits, hundreds of seeds can pass before one shows it.
-    monkeypatch.setattr(holders, "_take", holders._take_impatiently)
-    assert "but it ended at" in _first_failure(part, 100)
+    monkeypatch.setattr(holders, "_take", _take_while_others_leave)
+    assert not _first_failure(part, 1)
+    monkeypatch.setattr(Holds, "_forget", forget)
+    assert "but it ended at" in _first_failure(part, 10)
 
 
 def test_locks_taken_together_in_any_order_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
