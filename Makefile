@@ -254,6 +254,7 @@ bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cl
 bench-etcd: $(VENV)/.stamp ## compare coord with etcd; fails below the required ratios
 	$(BIN)/python -m benchmarks.compare_etcd
 	$(BIN)/python -m benchmarks.compare_gateway
+	$(BIN)/python -m benchmarks.gateway_cpu
 
 bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
 	$(BIN)/python -m benchmarks.sick_machines
