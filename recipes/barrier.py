@@ -39,6 +39,8 @@ PARTICIPANTS_MAX = 1000
 class Barrier:
     """One barrier, closed while its key exists."""
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, key: Text) -> None:
         self._client = client
         self._key = ops.key_bytes(key)

@@ -31,6 +31,7 @@ from coord.client.ops import Text
 from coord.client.shield import outlasting
 from coord.client.tasks import unless
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.process import forks as process
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Reply, TxnOp
@@ -46,6 +47,9 @@ from coord.recipes.parts.waits import pause_before_retry, through_outages, while
 T = TypeVar("T")
 RETRY_S = 0.2
 _SHOWN_BYTES = 200
+# Stands in the key `blob` of a folder. Version 0.4.0 does not read the key `folder`, and would take
+# the archive for the result. This makes it raise Undecodable instead.
+_NO_BLOB = b"the result is a folder, which needs a coord newer than 0.4.0"
 
 log = logging.getLogger("coord")
 
@@ -96,6 +100,8 @@ class Build:
         Misuse: `blobs` is a path or URL instead of a `BlobStore`.
     """
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, prefix: Text, *, blobs: BlobStore | None = None) -> None:
         if isinstance(cast("object", blobs), str | PathLike):
             detail = f"blobs {blobs!r:.200}: pass a BlobStore of this place"
@@ -109,7 +115,12 @@ class Build:
         self._election = Election(client, prefix + b"line/")
         self._has_blobs = blobs is not None
         self._results = BuildResults(prefix, blobs)
-        self._abandoned: set[asyncio.Future[Any]] = set()  # computations on threads
+        self._abandoned_in: dict[int, set[asyncio.Future[Any]]] = {}
+
+    @property
+    def _abandoned(self) -> set[asyncio.Future[Any]]:
+        """The computations that go on in threads. Those of a parent never end in its fork."""
+        return self._abandoned_in.setdefault(process.pid, set())
 
     async def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""
@@ -267,11 +278,15 @@ class Build:
     ) -> _Publication:
         writes: list[TxnOp]
         if isinstance(result, Blob):
-            location = self._results.location(result)
-            writes = [ops.put(self.key, location), ops.put(self._blob_key, encode_blob(result))]
+            value, reference = self._results.location(result), encode_blob(result)
         else:
-            writes = [ops.put(self.key, result), ops.delete(self._blob_key)]
-        writes.append(ops.put(self._folder_key) if is_folder else ops.delete(self._folder_key))
+            value, reference = result, b""
+        if is_folder:
+            writes = [ops.put(self._blob_key, _NO_BLOB), ops.put(self._folder_key, reference)]
+        else:
+            blob = ops.put(self._blob_key, reference) if reference else ops.delete(self._blob_key)
+            writes = [blob, ops.delete(self._folder_key)]
+        writes.append(ops.put(self.key, value))
         compare = [leadership.guard(), ops.modified(self.key, "<", after + 1)]
         writing = partial(self._client.txn, compare, [*writes, *self._reads], self._reads)
         while True:
@@ -409,6 +424,7 @@ def _described(result: KeyValue, reference: Reply, folder: Reply) -> _Publicatio
         kv = only(reply)
         return kv if kv is not None and kv.mod_revision == result.mod_revision else None
 
+    if (stored := own(folder)) is not None:
+        return _Publication(result, decode_blob(stored.value) if stored.value else None, True)
     stored = own(reference)
-    blob = None if stored is None else decode_blob(stored.value)
-    return _Publication(result, blob, own(folder) is not None)
+    return _Publication(result, None if stored is None else decode_blob(stored.value), False)

@@ -25,6 +25,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
+from coord.process import forks as process
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, Txn, TxnReply
 from coord.recipes.errors import Contended, NotANumber
@@ -45,6 +46,20 @@ class Versioned:
     revision: int
 
 
+class _Turns:
+    """Keeps the tasks that share an object from refusing each other."""
+
+    def __init__(self) -> None:
+        self._locks: dict[int, asyncio.Lock] = {}
+
+    @property
+    def here(self) -> asyncio.Lock:
+        """The lock of this process; a fork may inherit one that is held."""
+        if process.pid not in self._locks:
+            self._locks = {process.pid: asyncio.Lock()}
+        return self._locks[process.pid]
+
+
 class AtomicValue:
     """One key that is replaced only if it has not changed since it was read.
 
@@ -52,11 +67,13 @@ class AtomicValue:
         Misuse: the key is invalid.
     """
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, key: Text) -> None:
         self._client = client
         self._key = ops.key_bytes(key)
         self._seen: Versioned | None = None
-        self._turn = asyncio.Lock()  # so that tasks that share this object do not refuse each other
+        self._turns = _Turns()
 
     async def get(self) -> Versioned:
         """Return the current value. One linearizable read."""
@@ -99,7 +116,7 @@ class AtomicValue:
             MaybeDone: the last attempt may have succeeded.
         """
         loop, trip_s = asyncio.get_running_loop(), 0.0
-        async with self._turn:
+        async with self._turns.here:
             for tries in range(TRIES_MAX):
                 await _step_back(tries, trip_s)
                 seen = self._seen or await self.get()
@@ -118,13 +135,15 @@ class AtomicValue:
 class Counter:
     """A whole number of any size, stored in decimal digits. 0 if the key does not exist."""
 
+    _outlives_fork = True
+
     def __init__(self, client: KeyStore, key: Text) -> None:
         self._client = client
         self._key = ops.key_bytes(key)
         self._seen: Versioned | None = None
         self._moved = 0  # how far others moved it between two of our additions, in steps
         self._step = 1
-        self._turn = asyncio.Lock()  # so that tasks that share this object do not refuse each other
+        self._turns = _Turns()
 
     async def get(self) -> int:
         """Return the current number.
@@ -149,7 +168,7 @@ class Counter:
         if type(by) is not int:
             raise Misuse(f"{by!r} is not a whole number", ErrorCode.INVALID_OPTION)
         loop, trip_s = asyncio.get_running_loop(), 0.0
-        async with self._turn:
+        async with self._turns.here:
             for tries in range(TRIES_MAX):
                 await _step_back(tries, trip_s)
                 seen = self._seen or await self._read()

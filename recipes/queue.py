@@ -146,6 +146,7 @@ class Queue:
     """
 
     in_order = True
+    _outlives_fork = True
 
     def __init__(
         self, client: KeyStore, prefix: Text, settings: QueueSettings | None = None

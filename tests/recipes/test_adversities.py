@@ -279,6 +279,46 @@ def test_a_child_that_leaves_the_block_of_its_parent_releases_nothing(
         assert client.get(f"{name}/", prefix=True).kvs == before != ()
 
 
+def test_recipes_that_hold_nothing_work_in_a_child(client: Client, name: str) -> None:
+    build, queue = blocking.Build(client, f"{name}/b/"), blocking.Queue(client, f"{name}/q/")
+    counter, value = (
+        blocking.Counter(client, f"{name}/c"),
+        blocking.AtomicValue(client, f"{name}/v"),
+    )
+    barrier = blocking.Barrier(client, f"{name}/barrier")
+
+    def work() -> None:
+        build.take_part(None, lambda _: "built", after=build.revision())
+        queue.put("item")
+        value.update(lambda old: (old or b"") + b"x")
+        barrier.wait()
+        with ThreadPoolExecutor(3) as pool:  # waiting for a turn binds a lock to its event loop
+            list(pool.map(counter.add, [1] * 20))
+
+    work()
+    with child(work):
+        pass
+    assert (build.wait().version, queue.counts().ready) == (2, 2)
+    assert (counter.get(), value.get().value) == (40, b"xx")
+
+
+def test_a_child_does_not_wait_for_a_computation_of_its_parent(client: Client, name: str) -> None:
+    build, ending = blocking.Build(client, f"{name}/"), threading.Event()
+
+    def overtaken(_: object) -> str:
+        client.put(f"{name}/result", "of another")
+        ending.wait(3 * WAIT_S)
+        return "dropped"
+
+    try:
+        first = build.take_part(None, overtaken)
+        with child(lambda: build.take_part(None, lambda _: "new", after=first.revision)):
+            pass
+    finally:
+        ending.set()
+    assert build.wait().value == b"new"
+
+
 def test_handlers_of_settings_run_in_a_child_that_reads_nothing(client: Client, name: str) -> None:
     told, settings = list[int](), blocking.Config(client, f"{name}/")
     settings.setting("it", int, 0).on_change(told.append)

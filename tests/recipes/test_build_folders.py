@@ -114,6 +114,16 @@ async def test_an_archive_cannot_write_elsewhere(name: str, tmp_path: Path) -> N
     assert not os.listdir(site.into.parent)
 
 
+@pytest.mark.parametrize("size", [10, 2_000_000])
+@in_loop
+async def test_the_keys_of_a_folder_stay(size: int, tmp_path: Path) -> None:
+    site = Site(tmp_path)
+    await site.publish(made(tmp_path / "new", {"a": bytes(size)}))
+    keys = {kv.key: kv.value for kv in (await site.client.get("b/", prefix=True)).kvs}
+    assert keys[b"b/blob"] == b"the result is a folder, which needs a coord newer than 0.4.0"
+    assert keys[b"b/folder"][:15] == (b"" if size == 10 else b'{"name":"build-')
+
+
 @in_loop
 async def test_the_current_folder_is_not_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -2,8 +2,9 @@
 
 import dataclasses
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
+import msgspec
 import pydantic
 import pytest
 
@@ -63,6 +64,7 @@ def test_what_people_type_becomes_the_declared_type(text: str, kind: Any, value:
     ("text", "kind"),
     [
         *(("maybe", bool), ("", bool), ("2", bool), ("on", int), ("730d", int), ("yes", float)),
+        *((text, Annotated[float, msgspec.Meta(ge=0, le=1)]) for text in ("NaN", "inf", "2")),
         *(("", Path), ("[1]", Path), ('{"size": 0}', Pool), ('{"name": "Pariss"}', Zone)),
     ],
 )
