@@ -7,20 +7,23 @@ import pytest
 
 from coord.simulation.chaos.jobs.campaign import Campaign
 from coord.simulation.chaos.jobs.fleet import Fleet
+from coord.simulation.chaos.jobs.nemesis import Hit
 from coord.simulation.chaos.jobs.plan import Plan
 from coord.testing.local_cluster import started_cluster
 
 
 @pytest.mark.long
 @pytest.mark.integration
+@pytest.mark.timeout(900)  # above the three waits of `settle_s`, so that a failure has a report
 def test_every_job_ends_once_though_processes_are_killed_and_frozen(tmp_path: Path) -> None:
-    plan = Plan(seconds=12.0, rate=100.0, hit_every_s=1.5)
+    plan = Plan(seconds=12.0, rate=100.0, hit_every_s=1.5, settle_s=240.0, jobs_min=800)
     with started_cluster(tmp_path, options=["--restart"]) as cluster:
         fleet = Fleet(plan, cluster.endpoints, tmp_path)
         try:
-            report = asyncio.run(Campaign(plan, cluster, fleet, lambda line: None).run())
+            report = asyncio.run(Campaign(plan, cluster, fleet, print).run())
         finally:
             fleet.end()
     assert report.violations == ()
     assert report.hits.total() >= 5
+    assert report.hits[Hit.OUTAGE] == 1
     assert report.enqueued["plain"] > 300

@@ -96,9 +96,8 @@ class Campaign:
             until_s = time.monotonic() + self._plan.seconds
             enqueuers = (self._enqueue(client, until_s, each) for each in range(ENQUEUERS))
             stopping = start_and_stop(client, self._witness.stops, self._plan.seed, until_s)
-            await asyncio.gather(
-                nemesis.run(), nemesis.deploy(until_s), stopping, self._beside(), *enqueuers
-            )
+            hitting, deploying = nemesis.run(self._enqueued), nemesis.deploy(until_s)
+            await asyncio.gather(hitting, deploying, stopping, self._beside(), *enqueuers)
             await self._repeatedly(lambda: ScheduleStore(client).remove("tick"))
             settled_s = await self._settle(background)
             revision = (await client.get(self._places.space)).revision
@@ -136,7 +135,7 @@ class Campaign:
         store, timer = JobStore(client), WallTimer()
         pace_s = ENQUEUERS / self._plan.rate
         next_s = time.monotonic()
-        while max(next_s, time.monotonic()) < until_s:  # a slow machine enqueues fewer
+        while max(next_s, time.monotonic()) < until_s + self._overtime_s():
             await asyncio.sleep(max(0.0, next_s - time.monotonic()))
             next_s += pace_s
             number, kind = next(self._numbers), draw_kind(luck, self._plan.durable)
@@ -152,6 +151,9 @@ class Campaign:
                 if kind is Kind.DURABLE:
                     with contextlib.suppress(CoordError):  # it then waits until its time limit
                         await store.signal(job_id, "number", number)
+
+    def _overtime_s(self) -> float:
+        return self._plan.settle_s if len(self._enqueued) < self._plan.jobs_min else 0.0
 
     async def _note_firings(self, client: aio.Client) -> None:
         async for fired in ScheduleStore(client).new_firings("tick"):

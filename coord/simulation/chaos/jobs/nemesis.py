@@ -6,7 +6,7 @@ import os
 import signal
 import time
 from collections import Counter
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sized
 from enum import Enum
 from random import Random
 
@@ -19,6 +19,7 @@ from coord.simulation.chaos.jobs.plan import Plan
 from coord.workers.jobs.keys import KeyLayout
 
 LEADER_PAUSE_S = 2.0
+_LOOK_S = 0.1
 
 
 class Hit(Enum):
@@ -66,8 +67,12 @@ class Nemesis:
         self._luck = Random(plan.seed)
         self._continuing: set[asyncio.Task[None]] = set()
 
-    async def run(self) -> None:
-        """Kill and stop processes for the planned time; wait until all stopped ones continue."""
+    async def run(self, enqueued: Sized = ()) -> None:
+        """Kill and stop processes for the planned time; wait until all stopped ones continue.
+
+        Args:
+            enqueued: always has the acknowledged jobs; see `Plan.jobs_min`.
+        """
         began_s = time.monotonic()
         order = [hit for hit, weight in _WEIGHTS.items() for _ in range(weight)]
         self._luck.shuffle(order)
@@ -78,8 +83,18 @@ class Nemesis:
             if next_s > began_s + self._plan.seconds:
                 break
             await asyncio.sleep(max(0.0, next_s - time.monotonic()))
+            if self._plan.jobs_min:
+                await self._wait_for_progress(number, enqueued, began_s)
             await self._hit(order[number % len(order)])
         await asyncio.gather(*self._continuing)
+
+    async def _wait_for_progress(self, number: int, enqueued: Sized, began_s: float) -> None:
+        plan = self._plan
+        share = plan.jobs_min * (number - 1) * plan.hit_every_s / plan.seconds
+        while time.monotonic() < began_s + plan.seconds + plan.settle_s:
+            if len(enqueued) >= share and len(self._able()) > 2:
+                return
+            await asyncio.sleep(_LOOK_S)
 
     async def deploy(self, until_s: float) -> None:
         """Replace the oldest worker again and again, until a time of the monotonic clock."""

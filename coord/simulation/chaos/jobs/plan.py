@@ -33,6 +33,9 @@ class Plan:
         deploy_every_s: pause between the replacements of two workers in the rolling deploy.
         durable: the share of durable functions among the jobs, from 0 to 1.
         preload: whether workers fork their children.
+        jobs_min: if given, a slow machine takes longer instead of testing less, by at most
+            `settle_s`: so many jobs are enqueued, and each hit waits for its share of them and
+            for enough living workers.
     """
 
     seed: int = 1
@@ -46,6 +49,7 @@ class Plan:
     deploy_every_s: float = 4.7
     durable: float = 0.0
     preload: bool = False
+    jobs_min: int = 0
 
 
 class Kind(Enum):
