@@ -41,7 +41,10 @@ async def outlast(session: KeptLease, pool: ChildPool, worker: str) -> None:
         await asyncio.sleep(min(max(left_s, TICK_S), CLOCK_CHECK_S))
     if not pool.pause(lambda held: bool(held.job.limits)):
         raise SessionLost
-    log.warning("lease in doubt; running jobs go on, and no job starts", worker=worker)
+    log.warning(
+        "lease in doubt; no job starts, and those under a limit or an order key are paused",
+        worker=worker,
+    )
     while sure_for_s(session) <= 0:  # noqa: ASYNC110 - the client renews without telling
         await asyncio.sleep(CHECK_S)
     pool.resume()
