@@ -130,7 +130,7 @@ async def check_jobs(
 
 async def _started_jobs(site: Site) -> AsyncIterator[list[JobStatus]]:
     async def found(ids: list[JobId]) -> list[JobStatus]:
-        jobs = await find_all(site, ids) if ids else []
+        jobs = await find_all(site, ids)
         return [e for e in jobs if e and e.job and e.job.is_durable and e.state is not State.DEAD]
 
     ids: list[JobId] = []

@@ -20,6 +20,8 @@ from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
+FIND_JOBS = 128  # in one transaction; each takes eight operations
+
 
 @frozen
 class JobStatus:
@@ -118,8 +120,13 @@ async def find_at(site: Site, job_id: JobId) -> tuple[JobStatus | None, int]:
 
 
 async def find_all(site: Site, job_ids: Sequence[JobId]) -> list[JobStatus | None]:
-    """Return the results of `find` for several jobs of one queue, all at one revision."""
-    found, _ = await _find(site, job_ids)
+    """Return the results of `find` for several jobs of one queue.
+
+    Up to FIND_JOBS of them are read at one revision.
+    """
+    found: list[JobStatus | None] = []
+    for first in range(0, len(job_ids), FIND_JOBS):
+        found += (await _find(site, job_ids[first : first + FIND_JOBS]))[0]
     return found
 
 

@@ -274,7 +274,7 @@ async def _first_suspended(
 ) -> list[JobStatus]:
     jobs: list[JobStatus] = []
     async for page in suspended_jobs(site, queue):
-        found = filter(None, await find_all(site, [*page]) if page else ())
+        found = filter(None, await find_all(site, [*page]))
         jobs += [each for each in found if each.state in states and wanted(each)]
         if len(jobs) >= limit:
             break
