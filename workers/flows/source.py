@@ -1,18 +1,23 @@
 """Where in the code of an application a call is made."""
 
+import dis
 import functools
 import hashlib
 import os
 import sys
 import sysconfig
 from collections.abc import Iterator
-from types import FrameType
+from types import CodeType, FrameType
 
 from coord import workers
 from coord.workers.child_protocol import sendable
 
 OURS = (os.path.dirname(workers.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
 LIBRARIES = (*{sysconfig.get_path(name) + os.sep for name in ("stdlib", "purelib")}, *OURS)
+_AWAITING = (
+    "GET_AWAITABLE", "LOAD_CONST", "PUSH_NULL", "SEND", "YIELD_VALUE", "RESUME",
+    "JUMP_BACKWARD_NO_INTERRUPT", "END_SEND",
+)  # fmt: skip
 
 
 def calling_frame() -> FrameType:
@@ -33,6 +38,15 @@ def calling_line() -> str:
 def line_text(path: str, number: int) -> str:
     """Return a line as FILE:LINE."""
     return sendable(f"{os.path.basename(path)[-100:]}:{number}")
+
+
+@functools.lru_cache(maxsize=256)
+def is_result_dropped(code: CodeType, offset: int) -> bool:
+    """Tell whether the call at an offset, awaited or not, is a statement; if in doubt, no."""
+    after = [each.opname for each in dis.get_instructions(code) if each.offset > offset]
+    if after[:1] == ["GET_AWAITABLE"]:
+        after = [each for each in after if each not in _AWAITING]
+    return after[:1] == ["POP_TOP"]
 
 
 def callers(frame: FrameType | None) -> Iterator[FrameType]:

@@ -54,7 +54,13 @@ from coord.workers.flows.replay.effects import (
 from coord.workers.flows.replay.failures import bug_in, is_expected, origin_of
 from coord.workers.flows.replay.legacy import Draws
 from coord.workers.flows.replay.matching import Matcher, is_same
-from coord.workers.flows.source import callers, calling_frame, line_text, short_hash
+from coord.workers.flows.source import (
+    callers,
+    calling_frame,
+    is_result_dropped,
+    line_text,
+    short_hash,
+)
 from coord.workers.flows.steps import encode_value, message_of, trace_of
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.checks import TIME_MS_MAX
@@ -289,7 +295,7 @@ class Run:
         if not (self.is_dry and self.is_early(call)):
             return None
         yield from self.follow_journal(call)
-        if kind is not NoneType:
+        if kind is not NoneType and not is_result_dropped(call.code, call.offset):
             self.guess(call)
         return self.finish(call, record, Status.DONE, types=self.values.encode_as(None, kind)[1])
 

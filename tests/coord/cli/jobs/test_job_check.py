@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, Flow, Kit, State
+from coord.workers import App, AsyncFlow, Flow, Kit, State
+from coord.workers.jobs.lookup import FIND_JOBS
 
 JOBS = 3
 
@@ -124,3 +125,52 @@ def test_suspended_jobs_rest_until_the_workers_change(
     shop.cents = 5
     kit.advance(seconds=5)  # which starts another worker
     assert (shop.app.flows.suspended(), waiting[1].status().state) == ([], State.LATER)
+
+
+@pytest.mark.long
+def test_more_suspended_jobs_than_one_read_finds_are_listed_and_woken(
+    shop: Shop, kit: Kit, coord_command: Any
+) -> None:
+    count = FIND_JOBS + 1
+    handles = shop.app.enqueue_many([shop.order.call(1)] * count)
+    kit.run()
+    suspend(shop, kit, handles)
+    listed = coord_command("job", "list", "--suspended", "--ids", "--limit", "1000")
+    assert listed.stdout.split() == [each.id for each in handles]
+    shop.cents = 5
+    kit.advance(seconds=11)  # which starts another worker
+    assert (shop.app.flows.suspended(), shop.effects) == ([], [5] * count)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_only_a_result_that_is_used_leaves_the_outcome_open(
+    shop: Shop, kit: Kit, coord_command: Any, *, is_async: bool
+) -> None:
+    added: list[str] = []
+
+    def receipt() -> str:
+        return "sent"
+
+    def plain(flow: Flow) -> None:
+        with flow.added():
+            if "dropped" in added:
+                flow.step(receipt)
+            if "used" in added:
+                assert flow.step(receipt) != "refused"
+        flow.wait("packed")
+
+    async def awaiting(flow: AsyncFlow) -> None:
+        with flow.added():
+            if "dropped" in added:
+                await flow.step(receipt)
+            if "used" in added:
+                assert await flow.step(receipt) != "refused"
+        await flow.wait("packed")
+
+    function: Any = awaiting if is_async else plain
+    shop.app.job(function).enqueue()
+    kit.run()
+    for use, outcome in (("dropped", (0, "1 checked")), ("used", (1, "1 depends"))):
+        added[:] = [use]
+        told = coord_command("job", "check", "-A", "checked_shop:app")
+        assert (told.exit_code, told.stdout[:9]) == outcome
