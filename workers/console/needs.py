@@ -47,6 +47,7 @@ class Need(msgspec.Struct, frozen=True):
         offers: actions that can help.
         title: the name to show instead of `name`, if any.
         dead: the number of dead jobs, if it is a queue.
+        suspended: likewise, that of suspended jobs.
     """
 
     severity: str
@@ -57,6 +58,7 @@ class Need(msgspec.Struct, frozen=True):
     offers: tuple[Offer, ...] = ()
     title: str = ""
     dead: int = 0
+    suspended: int = 0
 
 
 async def find_needs(console: Console, overview: Overview) -> list[Need]:
@@ -88,7 +90,7 @@ def _gated_queues(overview: Overview) -> set[str]:
     return {
         f"queue {queue.name}"
         for queue in overview.queues
-        if queue.shut and not queue.counts[State.DEAD]
+        if queue.shut and not (queue.counts[State.DEAD] or queue.suspended)
         if all(why.startswith(GATE) for why in queue.shut)
     }
 
@@ -112,6 +114,7 @@ def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) 
         offers=tuple(offers),
         title=run.title if run else "",
         dead=queue.counts[State.DEAD] if queue else 0,
+        suspended=queue.suspended if queue else 0,
     )
 
 

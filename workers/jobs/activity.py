@@ -33,7 +33,9 @@ KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
 DETAIL_CHARS_MAX = 500
 PAGE_RECORDS = 1_000
-_DETAILS = ("signal", "name", "step", "stage", "state", "rule", "reason", "why", "message")
+_DETAILS = (
+    "signal", "name", "step", "stage", "state", "rule", "choice", "reason", "why", "message",
+)  # fmt: skip
 Source = Literal["console", "command", "program"]
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from coord.client import ops
 from coord.protocol.requests import Compact
 from coord.testing.local import LocalCluster
 from coord.workers import App, Encryption
@@ -13,7 +14,8 @@ from coord.workers.codecs.sealing import unseal
 from coord.workers.flows.records import SUSPENDED, Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.flows.store import FlowStore
-from coord.workers.jobs.durable import Mark, decode_signal, marked
+from coord.workers.flows.suspensions import indexing
+from coord.workers.jobs.durable import FlowKeys, Mark, decode_signal, marked
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -29,6 +31,43 @@ def waiting(browser: Browser, args: dict[str, object], name: str, record: Record
     key = browser.jobs.places.flows + f"{job_id}/record/{name}".encode()
     browser.call(lambda: browser.jobs.client.put(key, encode_record(record)))
     return job_id
+
+
+async def suspend(jobs: JobStore, cause: str, queue: str = "default") -> str:
+    """Store a job that is suspended until somebody decides "new", and return its id."""
+    job = marked(Job("order", {}, due_unix_ms=1 << 42), Mark(1, 0, 1, 2))
+    keys = FlowKeys(jobs.places, await jobs.enqueue(queue, job))
+    record = Record(
+        Kind.SUSPENSION, Status.WAITING, value=encode_value("@resolved.1"), hint=b"new",
+        function="order", cause=cause,
+    )  # fmt: skip
+    stored = encode_record(record)
+    await jobs.client.txn(success=[ops.put(keys.suspension, stored), indexing(keys, stored)])
+    return str(keys.id)
+
+
+def test_all_jobs_with_one_cause_are_resolved(browser: Browser) -> None:
+    jobs = (("added", "default"), ("added", "default"), ("added", "mail"), ("gone", "default"))
+    ids = [browser.call(partial(suspend, browser.jobs, *each)) for each in jobs]
+
+    def groups(query: str = "") -> list[tuple[str, int]]:
+        found = browser.get(f"/api/errors{query}")["suspended"]
+        return [(each["cause"], each["count"]) for each in found]
+
+    def states() -> list[str]:
+        flows = FlowStore(browser.jobs.client, browser.jobs.places)
+        return [browser.call(partial(flows.view, each)).found.state.value for each in ids]
+
+    assert (groups("?queue=default"), groups("?name=other")) == ([("added", 2), ("gone", 1)], [])
+    path = f"/api/jobs/{ids[0]}/resolve/all"
+    browser.post(path, 400, choice="maybe")
+    assert "does not resolve" in str(browser.post(path, 409, choice="same"))
+    browser.post("/api/jobs/other:500000000000000020000/resolve/all", 404, choice="new")
+    assert states() == ["later"] * 4
+    assert browser.post(path, choice="new") == {"done": 3}
+    assert states() == ["ready", "ready", "ready", "later"]
+    (record,) = browser.get("/api/activity")["records"]
+    assert (record["action"], record["detail"]) == ("resolve_all", "new")
 
 
 def test_a_suspension_is_resolved(browser: Browser) -> None:

@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
-import { actionButton, emptyText, facts, link, pageHeader, relativeTime, table } from "./components.js";
+import { actionButton, emptyText, facts, link, notify, pageHeader, relativeTime, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./log.js";
@@ -54,8 +54,12 @@ function suspendedCard(group, { refresh }) {
       `/api/jobs/${group.sample}/resolve/all`,
       { choice },
       {
-        question: `Let all jobs of ${group.name} with this cause ${CHOICES[choice][1]}?`,
-        onDone: refresh,
+        question: `Let all jobs of ${group.name} with this cause, in all queues, ${CHOICES[choice][1]}?`,
+        details: group.cause,
+        onDone: ({ done }) => {
+          notify(`${CHOICES[choice][0]}: ${plural(done, "job")} ${done === 1 ? "continues" : "continue"}`);
+          return refresh();
+        },
         rights: "/api/jobs/resolve",
       },
     );

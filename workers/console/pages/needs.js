@@ -75,7 +75,9 @@ function row(need, refresh) {
       "div",
       { class: "acts" },
       need.kind === "queue" &&
-        (need.dead ? link(`/errors?${queue}`, "Show the errors") : link(`/jobs?${queue}`, "Show the jobs")),
+        (need.dead || need.suspended
+          ? link(`/errors?${queue}`, "Show the errors")
+          : link(`/jobs?${queue}`, "Show the jobs")),
       need.offers.map(({ label, path, body, question }) =>
         actionButton(label, path, body, { question, onDone: refresh }),
       ),
