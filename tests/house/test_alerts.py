@@ -25,6 +25,7 @@ MEMBER = {
 STEWARD = {
     "up": 1,
     "coord_workers": 1,
+    "coord_jobs_suspended": 0,
     "coord_schedules_late": 0,
     "coord_schedule_skipped_in_a_row": 0,
     "coord_schedule_overdue": 0,
@@ -86,6 +87,9 @@ OUTAGES = {
     "follower stopped": ({"followed": -60}, "BackupTooOld"),
     "follower catches up": ({"followed": "0x11 720+60x8"}, ""),
     "jobs wait": (steward(coord_queue_oldest_ready_seconds=700), "JobsWaitLong"),
+    "jobs suspended": (steward(coord_jobs_suspended=1), "JobsSuspended"),
+    "suspended during a deploy": (steward(coord_jobs_suspended="0x17 40x2"), ""),
+    "suspended jobs decided": (steward(coord_jobs_suspended="40x15 0x4"), ""),
     "schedule late": (steward(coord_schedules_late=1), "SchedulesLate"),
     "schedule skips": (steward(coord_schedule_skipped_in_a_row=2), "ScheduleSkips"),
     "one skip": (steward(coord_schedule_skipped_in_a_row="0x15 1x5"), ""),
