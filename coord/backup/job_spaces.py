@@ -9,7 +9,7 @@ from coord.protocol.model import KeyValue
 from coord.store.blocks import KeyRows, UndoRows
 from coord.store.blockstream import BlockReader
 from coord.workers.jobs.job import decode_job, encode_job
-from coord.workers.jobs.keys import SPACE_DEFAULT
+from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 from coord.workers.jobs.losses import after_losses
 from coord.workers.worker_registry import read_entry
 
@@ -18,11 +18,14 @@ JOB_KEY = re.compile(
     rb"(?P<item>[0-9a-f]{21})"
 )
 _OF_WORKERS = re.compile(rb"(?P<space>.*)(?:(?P<entry>worker)|application)/[^/]+")
+_OF_CELERY = re.compile(
+    rb"(?P<space>celery(?:\.[^/]+)?/)(?:(?P<entry>worker|mover)|queue|held|got|later|known)/"
+)
 
 
 @attrs.define
 class JobSpaces:
-    """The spaces that have jobs, or have had workers."""
+    """The spaces that have jobs, or have had workers; also those of Celery."""
 
     found: set[bytes] = attrs.Factory(set)
     sessions: dict[int, bytes] = attrs.Factory(dict)
@@ -30,7 +33,11 @@ class JobSpaces:
 
     def look_at(self, kv: KeyValue) -> None:
         """Note the space of a key, if it shows one."""
-        if job := JOB_KEY.fullmatch(kv.key):
+        if celery := _OF_CELERY.match(kv.key):
+            self.found.add(celery["space"])
+            if celery["entry"] and kv.lease:
+                self.sessions[kv.lease] = celery["space"]
+        elif job := JOB_KEY.fullmatch(kv.key):
             self.found.add(job["space"])
         elif other := _OF_WORKERS.fullmatch(kv.key):
             if other["entry"] and kv.lease and read_entry(kv.value):
@@ -38,6 +45,13 @@ class JobSpaces:
                 self.found.add(other["space"])
             elif not other["entry"] and b'"functions":' in kv.value:
                 self.found.add(other["space"])
+
+
+def signs_of_workers(places: KeyLayout) -> list[bytes]:
+    """Return the prefixes that have a key while a worker of the space runs."""
+    # Celery's workers of 0.4.0 do not register, but all of them stand in this election.
+    election = places.space + b"mover/"
+    return [places.workers, election] if _OF_CELERY.fullmatch(election) else [places.workers]
 
 
 def spaces_of(snapshot: Iterable[bytes]) -> JobSpaces:

@@ -14,7 +14,7 @@ import attrs
 from msgspec.structs import replace
 
 from coord.auth.places import is_system
-from coord.backup.job_spaces import JOB_KEY, JobSpaces, value_with_attempts
+from coord.backup.job_spaces import JOB_KEY, JobSpaces, signs_of_workers, value_with_attempts
 from coord.backup.scratch import ScratchFile
 from coord.client import ops
 from coord.client.blocking import Client
@@ -132,12 +132,11 @@ def copy_prefix(
 
 def _hold(client: Client, spaces: list[KeyLayout], prefix: bytes, rewind: bool) -> None:
     """Hold all these spaces, or none."""
-    steps = [holds.holding(places, holds.COPY + prefix) for places in spaces]
-    conditions = [each for step in steps for each in step.compare]
-    puts = [each for step in steps for each in step.success]
-    if client.txn(conditions, puts).succeeded:
+    signs = [each for places in spaces for each in signs_of_workers(places)]
+    puts = [ops.put(places.holds + holds.COPY + prefix) for places in spaces]
+    if client.txn([ops.missing(each, prefix=True) for each in signs], puts).succeeded:
         return
-    workers = (key for places in spaces for key, _ in _live_revisions(client, places.workers))
+    workers = (key for each in signs for key, _ in _live_revisions(client, each))
     other = "" if rewind else " If no job depends on these keys, use --no-hold."
     raise NotDone(
         f"nothing was copied: stop all workers first; {_text(next(workers, b'one'))} is running. "

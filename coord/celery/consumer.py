@@ -20,6 +20,7 @@ import msgspec
 from attrs import define, field, frozen
 
 from coord.celery.ack_writer import AckWriter
+from coord.celery.admission import Admission
 from coord.celery.keys import TIME_DIGITS, Keys, unquoted
 from coord.celery.large_values import LargeValues
 from coord.celery.publisher import NO_ACK, ONE_SLOT
@@ -182,6 +183,7 @@ class Consumer:
         self._large_bodies: dict[bytes, bytes] = {}
         """References to the bodies of delivered messages, if these are stored in parts."""
         self._acks = AckWriter(client, session, fail)
+        self._admission = Admission(client, keys, self.connection, session.lease)
         self._seen = 0
         self._progress = asyncio.Event()
         self._watching = asyncio.create_task(self._watch_deliveries(), name="celery messages")
@@ -203,8 +205,7 @@ class Consumer:
             self._run(self._claim_forever, subscription), name=f"celery queue {queue}"
         )
         if self._moving is None:
-            mover = Mover(DelayedMessages(self._client, self._keys), self._session)
-            self._moving = asyncio.create_task(self._run(mover.run), name="celery delays")
+            self._moving = asyncio.create_task(self._run(self._take_part), name="celery delays")
 
     def unsubscribe(self, queue: str) -> None:
         """Deliver no more messages of a queue."""
@@ -214,13 +215,15 @@ class Consumer:
             self._acks.add(idle, ops.delete(idle))
 
     async def fetch(self, queue: str) -> Delivery | None:
-        """Return the first message of a queue, or None if it is empty."""
+        """Return the first message of a queue, or None if it is empty or the space is held."""
         target = self._keys.fetched(self.connection, queue)
+        claim = ops.claim(self._keys.ready(queue), target, self.lease, 1)
         while True:
-            reply = await self._client.claim(self._keys.ready(queue), target, self.lease)
-            if not reply.kvs:
+            reply = await self._client.txn([ops.missing(self._keys.holds, prefix=True)], [claim])
+            claimed = reply.replies[0] if reply.succeeded else None
+            if not isinstance(claimed, ClaimReply) or not claimed.kvs:
                 return None
-            if delivery := await self._decode(queue, reply.kvs[0]):
+            if delivery := await self._decode(queue, claimed.kvs[0]):
                 return delivery
 
     async def is_mover(self) -> bool:
@@ -355,7 +358,16 @@ class Consumer:
             if error.code is not ErrorCode.STOPPING:
                 self._fail(error)
 
+    async def _take_part(self) -> None:
+        """Be registered in the space, and move its delayed messages if elected."""
+        await first_of(self._admission.run(), self._move_delayed())
+
+    async def _move_delayed(self) -> None:
+        await self._admission.granted.wait()
+        await Mover(DelayedMessages(self._client, self._keys), self._session).run()
+
     async def _claim_forever(self, subscription: Subscription) -> None:
+        await self._admission.granted.wait()
         await self._until_seen(1)
         while True:
             try:

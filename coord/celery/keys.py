@@ -11,6 +11,8 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     got/C/Q/P ID               the same, but fetched with basic_get
     later/MS P Q/ID            to be delivered at a time: Unix milliseconds as 16 hex digits
     mover/                     election of the connection that moves due messages to ready/
+    worker/C                   C consumes, so no hold can be set; under C's lease
+    hold/                      the reasons why no connection may consume, see `admission.py`
     known/Q                    Q was declared; the time to live of its messages, if they have one
     exchange/E                 type of E; written again whenever its bindings change
     bind/E/Q/KEY/C             a binding; C is empty if it does not end with a connection
@@ -102,6 +104,15 @@ class Keys:
     def mover(self) -> bytes:
         """The election of the connection that moves due messages; named by the same recipe."""
         return self.prefix + b"mover/"
+
+    def worker(self, connection: bytes) -> bytes:
+        """The key that exists while a connection consumes."""
+        return self.prefix + b"worker/" + connection
+
+    @property
+    def holds(self) -> bytes:
+        """Prefix of the reasons why no connection may consume; set by a copy or a restore."""
+        return self.prefix + b"hold/"
 
     @property
     def all_declared(self) -> bytes:

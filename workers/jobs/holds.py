@@ -5,8 +5,6 @@ are conditions of a transaction, so one of the two always gives way. A hold has 
 when the command that set it is killed.
 """
 
-from coord.client import ops
-from coord.protocol.requests import Txn
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.keys import KeyLayout
 
@@ -14,11 +12,6 @@ RESTORE = b"restore"
 COPY = b"copy/"
 """Followed by the prefix that is being copied."""
 _LISTED_MAX = 10
-
-
-def holding(places: KeyLayout, name: bytes) -> Txn:
-    """Return the transaction that sets a hold; it fails while a worker is registered."""
-    return ops.txn([ops.missing(places.workers, prefix=True)], [ops.put(places.holds + name)])
 
 
 async def read_holds(client: KeyStore, places: KeyLayout) -> tuple[str, ...]:

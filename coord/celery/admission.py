@@ -1,0 +1,62 @@
+"""Lets a connection consume only while its space is not held, as `workers/jobs/holds.py` has it."""
+
+import asyncio
+import logging
+
+from coord.celery.keys import Keys
+from coord.client import ops
+from coord.client.client import Client
+from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.waits import RETRY_S, pause_before_retry, until_gone
+
+log = logging.getLogger("coord.celery")
+
+
+class Admission:
+    """Registers a connection as a worker of its space, which keeps a hold from being set."""
+
+    def __init__(self, client: Client, keys: Keys, connection: bytes, lease: int) -> None:
+        self._client = client
+        self._keys = keys
+        self._key = keys.worker(connection)
+        self._lease = lease
+        self.granted = asyncio.Event()
+        """Set once the connection may take messages."""
+
+    async def run(self) -> None:
+        """Wait until there is no hold, and stay registered until the lease ends."""
+        while True:
+            try:
+                await self._register()
+            except (Unavailable, MaybeDone) as error:
+                await pause_before_retry(error, RETRY_S)
+            except Refused as error:
+                if error.code is not ErrorCode.LEASE_NOT_FOUND:
+                    raise
+                return  # whoever opened the session reports this
+
+    async def _register(self) -> None:
+        """Return when the registration, or the hold that prevents it, is deleted."""
+        client, holds = self._client, self._keys.holds
+        reply = await client.txn(
+            [ops.missing(holds, prefix=True)], [ops.put(self._key, lease=self._lease)]
+        )
+        if reply.succeeded:
+            self.granted.set()
+            found = await client.get(self._key)
+        elif self.granted.is_set():
+            # Its key was deleted with the others, and they are being copied back.
+            await client.revoke(self._lease)
+            return
+        else:
+            found = await client.get(holds, prefix=True, limit=1)
+            for kv in found.kvs:
+                log.warning(
+                    "the space is held by %r; no task starts until `coord backup copy` is complete,"
+                    " or after a restore until `coord backup release --space %s`",
+                    kv.key.decode(errors="replace"),
+                    self._keys.prefix.decode(),
+                )
+        if awaited := only(found):
+            await until_gone(client, awaited.key, awaited.create_revision, found.revision)
