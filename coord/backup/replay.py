@@ -97,7 +97,14 @@ def restore(
     covering = (log for log in span.logs if until_unix_ms and log.unix_ms > until_unix_ms)
     last = next(covering, span.end).last
     replay = _Replay(archive, snapshot, scratch)
-    store = replay.run(span.logs_after(snapshot, last), last, revision or 0, until_unix_ms)
+    logs = span.logs_after(snapshot, last)
+    try:
+        store = replay.run(logs, last, revision or 0, until_unix_ms)
+    except Corruption as error:
+        if str(error) not in _damage(archive, logs):  # the entries themselves are in doubt
+            raise
+        reached = replay.store.revision
+        raise Corruption(f"{error}; --revision {reached} restores up to there") from error
     if revision not in (None, store.revision):
         raise Corruption(f"the entries after {snapshot} end at revision {store.revision}")
     highest = max(store.revision, *(name.revision for name in listing.names))

@@ -77,6 +77,8 @@ def what_is_lost(found: "OfflineMember") -> str:
         lines.append(f"lost: {where} {high}")
     if found.lost_keys:
         lines.append("`coord backup copy --prefix` brings keys back from a continuous backup")
+    elif not found.lost_entries:
+        lines.append("no key of these entries is lost")
     return "\n".join(lines)
 
 

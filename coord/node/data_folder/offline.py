@@ -76,6 +76,8 @@ def read_offline(folder: Path) -> OfflineMember:
         check_not_rescued(disk, origin)
         if stored is None:
             what = "holds no data yet" if origin is not None else "is no member's data folder"
+            if origin is not None and origin.seed:
+                what = "was restored, and can be read only after `coord serve` has run on it"
             raise Misuse(f"{folder} {what}", ErrorCode.INVALID_OPTION)
         identity, log = stored
         numbers = segment_numbers(disk)

@@ -245,6 +245,14 @@ def test_a_damaged_object_is_refused_by_name(cluster, archive, kind, damage):
     assert (result.exit_code, json.loads(result.stdout)["faults"]) == (1, [f"{file} is damaged"])
 
 
+def test_the_refusal_for_a_cut_log_names_a_revision_that_can_be_restored(cluster, archive):
+    *_, before, cut = objects(archive, Kind.LOG)
+    Path(archive.place, str(cut)).write_bytes(b"")
+    with pytest.raises(Corruption, match=f"--revision {before.revision} restores"):
+        replay.restore(archive)
+    assert cluster.is_restored(archive, before.revision)
+
+
 def test_verify_compares_the_entries_with_the_next_snapshot(cluster, archive):
     cluster.unix_ms += DAY_MS
     cluster.follower(archive).step()
@@ -531,6 +539,16 @@ def test_clients_keep_their_cluster_id_only_with_the_same_token(cluster, archive
     settings, point = cluster.lone.node.parts.settings, replay.restore(archive)
     assert point.lineage(settings.token) == settings.client_cluster != 0
     assert point.lineage("another") == 0
+
+
+def test_the_status_of_a_restored_folder_does_not_call_it_empty(cluster, archive, tmp_path):
+    member = (
+        "--name=n1",
+        f"--data-dir={tmp_path / 'n1'}",
+        "--initial-cluster=n1=tcp://127.0.0.1:1",
+    )
+    assert cluster.command("snapshot", "restore", archive.place, *member).exit_code == 0
+    assert "was restored" in cluster.command("snapshot", "status", tmp_path / "n1").stderr
 
 
 def test_doctor_knows_the_age(cluster):
