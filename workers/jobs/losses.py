@@ -18,7 +18,7 @@ from coord.protocol.limits import TXN_OPS_MAX, VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, SortOrder, SortTarget, Txn
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 
 TOMBSTONES_MAX = 1_000
@@ -70,24 +70,51 @@ async def count_unstarted(
     """
     if not is_unexplained(kv, job):
         return 0
-    count = sum([bool(await _lost_worker(client, places, each)) for each in job.lost_at])
-    at, item, token = places.queue(job_id.queue), job_id.item.encode(), kv.create_revision
+    at, item, count = places.queue(job_id.queue), job_id.item.encode(), 0
+    for revision in job.lost_at:
+        ready = await _former(client, at.ready + item, revision)
+        before = ready and decode_job(ready.value)
+        claims = ready.claims - before.started_claim if ready and before else 1
+        count += await _count_back(client, places, job_id, revision, claims)
+    claims = kv.claims - 1 - job.started_claim
+    if claims > 0 and (returned := await _returned_before(client, places, job_id, kv)):
+        count += await _count_back(client, places, job_id, returned, claims)
+    return count
+
+
+async def _count_back(
+    client: KeyStore, places: KeyLayout, job_id: JobId, returned: int, claims: int
+) -> int:
+    """Return how many `claims` in a row had tombstones, from the one lost in `returned` back."""
+    at, item, count = places.queue(job_id.queue), job_id.item.encode(), 0
+    while returned and (worker := await _lost_worker(client, places, returned)):
+        count += 1
+        if count >= claims:
+            break
+        claim = await _former(client, at.held_by(worker) + item, returned - 1)
+        returned = await _returned_before(client, places, job_id, claim) if claim else 0
+    return count
+
+
+async def _returned_before(
+    client: KeyStore, places: KeyLayout, job_id: JobId, claim: KeyValue
+) -> int:
+    """Return the revision in which a job had returned before this claim; 0 if that is unknown."""
+    at, item = places.queue(job_id.queue), job_id.item.encode()
+    for place in (at.ready, at.parked):  # a job that was left to other workers is claimed parked
+        if kv := await _former(client, place + item, claim.create_revision - 1):
+            return kv.create_revision
+    return 0
+
+
+async def _former(client: KeyStore, key: bytes, revision: int) -> KeyValue | None:
+    """Return a key as it was in a revision; None if it was missing, or that is compacted."""
     try:
-        for earlier in reversed(range(kv.claims - 1 - job.started_claim)):
-            ready = only(await client.get(at.ready + item, revision=token - 1))
-            if not (
-                ready and (worker := await _lost_worker(client, places, ready.create_revision))
-            ):
-                break
-            count += 1
-            held = at.held_by(worker) + item, ready.create_revision - 1
-            if not (earlier and (claim := only(await client.get(held[0], revision=held[1])))):
-                break
-            token = claim.create_revision
+        return only(await client.get(key, revision=revision))
     except Refused as error:
         if error.code is not ErrorCode.COMPACTED:
             raise
-    return count
+        return None
 
 
 def after_losses(job: Job, claims: int, unstarted: int = 0) -> Job:

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseRevoke
 from coord.recipes.parts.claims import Claimer
@@ -19,8 +20,9 @@ from coord.simulation.jobs.loss_rules import LossRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
 from coord.workers.jobs import losses
+from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import decode_job
-from coord.workers.jobs.transitions import revoke
+from coord.workers.jobs.transitions import announce_left, leave, revoke
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker import claim_records
@@ -81,14 +83,15 @@ class Shop:
             with suppress(asyncio.CancelledError):
                 await running
 
-    async def lose(self, *, with_tombstone: bool) -> None:
+    async def lose(self, *, with_tombstone: bool, is_left: bool = False) -> None:
         """Claim the first job as a worker that is lost before it starts it."""
         client, places = self.store.client, self.store.places
         async with client.session() as session:
             if with_tombstone:
                 await client.txn(success=[losses.tombstone(places, "gone", session.lease)])
             at = places.queue("default")
-            await Claimer(client, session, at.ready, at.held_by("gone")).try_claim()
+            place = at.parked if is_left else at.ready
+            await Claimer(client, session, place, at.held_by("gone")).try_claim()
 
 
 @in_loop
@@ -110,7 +113,14 @@ async def test_only_the_jobs_that_had_begun_are_dead_in_doubt(cluster: LocalClus
 
 @pytest.mark.parametrize(
     ("tombstones", "is_parked", "attempt"),
-    [([True] * 3, False, 1), ([False], False, 2), ([False, True], False, 2), ([True], True, 1)],
+    [
+        ([True] * 3, False, 1),
+        ([False], False, 2),
+        ([False, True], False, 2),
+        ([True], True, 1),
+        ([True, True], True, 1),
+        ([False, True], True, 2),
+    ],
 )
 @in_loop
 async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_start(
@@ -130,6 +140,33 @@ async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_sta
     async with shop.doomed(1):
         ending = await shop.store.wait(job)
     assert (ending.attempt, len(ending.history)) == (attempt, attempt - 1)
+
+
+@pytest.mark.parametrize("times", [1, 2])
+@in_loop
+async def test_a_job_that_was_left_to_other_workers_loses_no_attempt_before_its_start(
+    cluster: LocalCluster, times: int
+) -> None:
+    shop = Shop(cluster)
+    job = await shop.enqueue("a", attempts_max=1)
+    client, places = shop.store.client, shop.store.places
+    at, item = places.queue("default"), job.item.encode()
+    async with client.session() as session:
+        await client.txn(
+            success=[ops.claim(at.ready + item, at.held_by("old") + item, session.lease)]
+        )
+        (kv,) = (await client.get(at.held, prefix=True)).kvs
+        stored = decode_job(kv.value)
+        assert stored
+        wanted = wanted_by(stored, (), "")
+        move = leave(places, job, stored, "old", kv.create_revision, 1, wanted.kind, 0)
+        await client.txn(move.compare, [*move.ops, *announce_left(places, [("default", wanted)])])
+    for _ in range(times):
+        await shop.lose(with_tombstone=True, is_left=True)
+    shop.go.set()
+    async with shop.doomed(1):
+        ending = await shop.store.wait(job)
+    assert (ending.state, ending.attempt) == (State.DONE, 1)
 
 
 @pytest.mark.parametrize("is_recorded", [True, False])
