@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Literal
 
 import msgspec
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Refused, error_from
@@ -78,26 +78,29 @@ def plan_retry(
     going_on = {name for name, at in stages.items() if at.state not in STAGE_ENDED_WELL}
     going_on |= {request.stage} if left.failures.get(request.stage) else set()
     asked = later_than(spec, request.stage) if request.again else set()
-    anew = dict.fromkeys(asked, "it was asked for")
-    anew |= dict.fromkeys(request.corrected, "its definition has changed")
-    if not going_on and not anew:
+    changed = dict.fromkeys(asked, "it was asked for")
+    changed |= dict.fromkeys(request.corrected, "its definition has changed")
+    if not going_on and not changed:
         if not request.stage:
             raise NothingToRetry
         raise NothingToRetry(
             f"nothing to retry: no job of stage {request.stage} has failed; --again "
             "(again=True) runs it anew, with all stages that follow from it"
         )
-    while found := next(_outdated(spec, stages, request, left, going_on, anew), None):
-        anew[found[0]] = found[1]
+
+    def with_outdated(request: RetryRequest) -> dict[str, str]:
+        stale = dict(changed)
+        while found := next(_outdated(spec, stages, request, left, going_on, stale), None):
+            stale[found[0]] = found[1]
+        return stale
+
+    anew = with_outdated(request)
     opened = {name for name, at in stages.items() if at.opened_unix_ms}
     _check_feeds(spec, opened, anew)
     for name in sorted(opened.intersection(anew, left.durable) - asked):
         if spec.stage(name).when == "success":
-            raise Refused(
-                f"stage {name} would have to run anew, because {anew[name]}, and its durable "
-                "functions would repeat their recorded steps; if that is safe, ask for it with "
-                "--again (again=True) from the first stage that changes"
-            )
+            is_avoidable = name not in with_outdated(evolve(request, removed=()))
+            raise _repeats_steps(spec, name, anew, is_avoidable=is_avoidable)
 
     def decided(name: str) -> StageRetry:
         if name in anew and name in opened:
@@ -161,6 +164,21 @@ def later_than(spec: Pipeline, stage: str) -> set[str]:
     return found
 
 
+def _repeats_steps(
+    spec: Pipeline, name: str, anew: Mapping[str, str], *, is_avoidable: bool
+) -> Refused:
+    """Return the refusal to redo a durable stage, perhaps only for what a clean-up has removed."""
+    before = [each for each in anew if name in later_than(spec, each)]
+    first = max(before, key=lambda each: len(later_than(spec, each)))
+    root = "" if first == name else f" ({first}: {anew[first]})"
+    other = ". If the stages that are left need nothing of what was removed, give --nothing-removed"
+    return Refused(
+        f"stage {name} would have to run anew, because {anew[name]}{root}, and its durable "
+        "functions would repeat their recorded steps; if that is safe, ask for it with "
+        f"--stage {first} --again (again=True)" + (f"{other} (removed=[])" if is_avoidable else "")
+    )
+
+
 def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
     names = [each.name for each in spec.stages]
     for name in (
@@ -196,10 +214,15 @@ def _outdated(
         for name in (name for name in sources if name in changing):
             yield stage.name, f"it follows from {name}"
     unknown: dict[str, list[str]] = {}
-    for cleaner in (each for each in spec.stages if stages[each.name].released):
-        removed = cleaner.removes
-        if removed is None:
-            removed = tuple(request.removed or ()) if cleaner.when == "always" else ()
+    cleaners = [each for each in spec.stages if stages[each.name].released]
+    # Beside a clean-up without `removes`, an empty `removed` may be meant for that one alone.
+    is_asked = any(each.when == "always" and each.removes is None for each in cleaners)
+    if request.removed is not None and not request.removed and not is_asked:
+        return
+    for cleaner in cleaners:
+        removed = set(cleaner.removes or ())
+        if cleaner.when == "always" or cleaner.removes is not None:
+            removed.update(request.removed or ())
         for name in _needed_before(spec, cleaner, changing):
             if name in anew or not left.done.get(name):
                 continue

@@ -331,8 +331,10 @@ class PipelineStore:
             again: delete the results of `stage` and of all stages that follow from it, and run them
                 anew with all their jobs. A warning is logged if unique keys would drop spawns.
             overlap: continue even beside another run of its schedule.
-            removed: the stages whose output was deleted by those with when="always" that have no
-                `removes`; they run anew if they are needed.
+            removed: the stages whose output clean-ups have deleted, beside those in `removes`; they
+                run anew if they may be needed. An empty list says that nothing deleted is needed.
+                That overrides `removes` too, unless a stage with when="always" and without
+                `removes` has run.
             definition: replaces the stored one. Stages whose jobs differ run anew.
 
         Raises:

@@ -261,6 +261,30 @@ def test_what_a_clean_up_has_removed_is_made_again(kit: Kit) -> None:
     assert (results(kit, made, "publish"), files) == ([["a", "b"]], set())
 
 
+def test_a_failure_after_a_charge_and_a_clean_up_is_repaired_without_charging(kit: Kit) -> None:
+    billing = Stage("bill", listed(bill.call("ann", 1)), after=("load",))
+    stages = making("load", "a"), billing, making("publish", "p", after=("bill",))
+    made = night(kit, *stages, replace(TIDY, removes=("load",)), fails="p", fail_fast=False)
+    with pytest.raises(Refused, match=r"tidy has removed .* load --again .*-nothing-removed"):
+        kit.pipelines.retry(made)
+    retry(kit, made, removed=[])
+    assert [effects.count(each) for each in ("a", "charge ann", "p")] == [1, 1, 1]
+
+
+def test_the_answer_for_one_clean_up_does_not_override_another(kit: Kit) -> None:
+    stages = making("load", "a"), making("publish", "p", after=("load",)), TIDY
+    removing = replace(TIDY, name="wipe", removes=("load",))
+    made = night(kit, *stages, removing, fails="p", fail_fast=False)
+    assert kit.pipelines.plan_retry(made, removed=[])[0].action == "redo"
+
+
+def test_removed_adds_to_what_a_clean_up_declares(kit: Kit) -> None:
+    stages = making("load", "a"), making("publish", "p", after=("load",))
+    made = night(kit, *stages, replace(TIDY, removes=()), fails="p", fail_fast=False)
+    assert kit.pipelines.plan_retry(made)[0].action == "keep"
+    assert kit.pipelines.plan_retry(made, removed=["load"])[0].action == "redo"
+
+
 def test_a_retry_does_not_guess_what_a_clean_up_has_removed(kit: Kit) -> None:
     made = night(kit, making("load", "a", "b"), PUBLISH, TIDY, fails="b", fail_fast=False)
     with pytest.raises(Refused, match="tidy has run, and may have removed what load made"):
