@@ -4,10 +4,11 @@ An edit writes the schedule, its state and an entry in the history in one transa
 a schedule are numbered from 1.
 """
 
+import logging
 from collections.abc import Callable, Sequence
 
 import msgspec
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
@@ -25,12 +26,15 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.events import LifecycleEvent, emit
+from coord.workers.jobs.features import Feature, Features, all_know
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import check_schedule, decode_schedule
+from coord.workers.schedules.firing import edit_skip_event
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import after_edit
 from coord.workers.schedules.schedule import (
@@ -45,6 +49,8 @@ from coord.workers.schedules.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""
+
+log = logging.getLogger("coord.workers")
 
 
 # --- edits ----------------------------------------------------------------------------------------
@@ -72,6 +78,7 @@ class EditContext:
     places: ScheduleKeys
     timer: Timer
     codecs: Codecs | None = None
+    warned: set[str] = field(factory=set, eq=False)  # so that a plan and its start warn once
 
     async def edit(
         self, name: str, signed: EditAuthor, change: Change, revision: int | None = None
@@ -103,7 +110,7 @@ class EditContext:
             new = change(old)
             if new is old or (new is not None and old is not None and new.says_the_same(old)):
                 return stands_at
-            move = self._edited(name, signed, (spec, state), old, new)
+            move = await self._edited(name, signed, (spec, state), old, new)
             done = await self.client.txn(move.compare, move.ops)
             if done.succeeded:
                 return done.revision
@@ -126,7 +133,7 @@ class EditContext:
         """Return the transaction of an edit; the caller must require that `old` is still stored."""
         reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
         spec, state = map(only, (await self.client.txn(success=reads)).replies)
-        return self._edited(name, await self._with_user(signed), (spec, state), old, new)
+        return await self._edited(name, await self._with_user(signed), (spec, state), old, new)
 
     async def check_storable(self, old: Schedule | None, new: Schedule) -> None:
         """Check a valid schedule against the clock and the cluster.
@@ -177,7 +184,7 @@ class EditContext:
         user = await user_of(self.client)
         return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
 
-    def _edited(
+    async def _edited(
         self,
         name: str,
         signed: EditAuthor,
@@ -196,7 +203,8 @@ class EditContext:
                 edited_user=signed.user,
             )
             check_schedule(new)
-        state = after_edit(old, decode(kept.value, ScheduleState) if kept else None, new, now)
+        before = decode(kept.value, ScheduleState) if kept else None
+        state = after_edit(old, before, new, now)
         edit = Edit(
             what=signed.what,
             schedule=new,
@@ -210,6 +218,8 @@ class EditContext:
             ops.put(places.history(name), encode(edit), sequence=True),
             ops.put(places.state(name), encode(state)),
         ]
+        if old and before and (event := edit_skip_event(old, before, state, now)):
+            steps += await self._emitting(event)
         if new is None:
             steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
         else:
@@ -222,6 +232,18 @@ class EditContext:
             ),
             tuple(steps),
         )
+
+    async def _emitting(self, event: LifecycleEvent) -> list[TxnOp]:
+        """Return the operation that logs an event; none if workers or the role do not allow it."""
+        space = self.places.space
+        step = emit(space, event)
+        with if_permitted():
+            # Never true: this only asks for the permission, lest the event cost the edit.
+            await self.client.txn([ops.modified(self.places.spec(event.name), "<", 0)], [step])
+            if await all_know(self.client, space, Feature.REPAIRS):
+                return [step]
+        log.warning("%s; no event can tell of this", event)
+        return []
 
 
 def there(schedule: Schedule | None, name: str) -> Schedule:

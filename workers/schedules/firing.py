@@ -29,6 +29,7 @@ from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.start import first_run, fix_times, start_steps
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys, unique_of
+from coord.workers.schedules.owed import is_owed, owed_dues
 from coord.workers.schedules.plan import Fire, Plan, new_deadlines
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -229,6 +230,26 @@ def skip_events(
         due=local_time(first_missed or after.last_skipped_unix_ms, schedule.rule.zone),
     )
     return [emit(places.space, event)]
+
+
+def edit_skip_event(
+    old: Schedule, before: ScheduleState, after: ScheduleState, now_unix_ms: int
+) -> LifecycleEvent | None:
+    """Return the event for the due times that an edit or a removal gives up, if any."""
+    skipped, missed = after.skipped - before.skipped, after.missed - before.missed
+    if not (skipped or missed):
+        return None
+    dropped = (due for due in owed_dues(before) if not is_owed(after, due))
+    due = next(dropped, None) if skipped else next_due(old.rule, before.settled_unix_ms)
+    return LifecycleEvent(
+        EventType.SCHEDULE_SKIPPED,
+        old.name,
+        subject="",
+        unix_ms=now_unix_ms,
+        cause=f"due times: {skipped + missed} dropped, as the schedule was changed or removed",
+        schedule=old.name,
+        due=local_time(due or now_unix_ms, old.rule.zone),
+    )
 
 
 def run_now(

@@ -41,6 +41,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.pipelines.journals import has_journals
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.edits import EditContext, read_history
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
@@ -69,6 +70,8 @@ from coord.workers.schedules.times import (
 
 Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
+
+_WARNED_RUNS_MAX = 20  # the newest failed runs, whose jobs are read to find recorded steps
 
 log = logging.getLogger("coord.workers")
 
@@ -166,6 +169,8 @@ async def run(
         if isinstance(answer, PutReply):
             if due is None:
                 await _warn_if_no_repair(desk, known, now)
+            else:
+                await _warn_of_recorded_steps(desk, [record])
             made = answer.key.rpartition(b"/")[2].decode()
             return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
         assert isinstance(answer, RangeReply)
@@ -197,6 +202,27 @@ async def _warn_if_no_repair(desk: EditContext, known: ScheduleSnapshot, now_uni
                 schedule.name,
                 iso(due, schedule.rule.zone),
             )
+
+
+async def _warn_of_recorded_steps(desk: EditContext, records: Sequence[IntervalRecord]) -> None:
+    """Warn that a new run repeats the durable steps of a failed pipeline, as a retry does not."""
+    site = site_of(desk)
+    store = PipelineStore(site.client, site.places, site.timer)
+    failed = [it for it in records if it.state in FAILED and not isinstance(it.id, JobId | None)]
+    for record in failed[-_WARNED_RUNS_MAX:]:
+        if (pipeline := str(record.id)) in desk.warned:
+            return
+        with suppress(Unavailable, UnknownPipeline), if_permitted():
+            for stage in (await store.status(pipeline)).stages:
+                if await has_journals(site, pipeline, stage):
+                    desk.warned.clear()
+                    desk.warned.add(pipeline)
+                    log.warning(
+                        "a new run for %s repeats the steps that durable functions of stage %s "
+                        "have recorded; `coord pipeline retry %s` continues the failed run instead",
+                        *(iso(record.due_unix_ms, record.zone), stage, pipeline),
+                    )
+                    return
 
 
 def _span(day: Day, zone: str) -> tuple[int, int]:
@@ -302,7 +328,9 @@ async def select_dues(
             f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
             "times"
         )
-    return {each.due_unix_ms: each for each in records if each.state in wanted}
+    chosen = [each for each in records if each.state in wanted]
+    await _warn_of_recorded_steps(desk, chosen)
+    return {each.due_unix_ms: each for each in chosen}
 
 
 async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:

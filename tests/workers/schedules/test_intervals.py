@@ -10,7 +10,7 @@ import pytest
 
 from coord.client import ops
 from coord.errors import Refused
-from coord.workers import App, Context, Flow, Kit, LifecycleEvent, NoRetry
+from coord.workers import App, Context, Flow, Kit, LifecycleEvent, NoRetry, Pipeline, Stage, listed
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.owed import SPANS_MAX, owed_dues
 from coord.workers.schedules.plan import after_edit, plan
@@ -112,6 +112,40 @@ def test_every_interval_runs_in_order_across_pauses_and_edits(kit: Kit) -> None:
     assert all(earlier[1] == later[0] for earlier, later in pairwise(covered))
     assert [(it.start, it.due) for it in app.schedules.intervals("s")] == covered
     assert (app.schedules.intervals("s", holes=True), events) == ((), [])
+
+
+@pytest.mark.parametrize(("removes", "count", "hour"), [(True, 3, 2), (False, 2, 3)])
+def test_due_times_that_an_edit_drops_are_an_event(
+    kit: Kit, removes: bool, count: int, hour: int
+) -> None:
+    app.schedule("s", "@hourly", slow.call(600), overlap="queue_all")
+    kit.advance(hours=4, minutes=10)
+    app.schedules.edit("s", args={"minutes": 500})
+    if removes:
+        app.schedules.remove("s")
+    else:
+        app.schedules.edit("s", overlap="cancel_old")
+    kit.run()
+    cause = f"due times: {count} dropped, as the schedule was changed or removed"
+    assert [(it.cause, it.due and it.due.hour) for it in events] == [(cause, hour)]
+
+
+def test_a_new_run_of_a_failed_pipeline_warns_of_recorded_steps(
+    kit: Kit, caplog: pytest.LogCaptureFixture
+) -> None:
+    first = Stage("bill", listed(slow.call(1)))
+    last = Stage("load", listed(load.call()), after=("bill",))
+    app.schedule("s", "0 1 * * *", Pipeline("p", (first, last)), params={"region": "eu"})
+    broken.add(1)
+    kit.advance(hours=2)
+    warning = "durable functions of stage bill"
+    app.schedules.plan_backfill("s", "2026-01-01", failed=True)
+    assert caplog.text.count(warning) == 1
+    app.schedules.start_backfill("s", "2026-01-01", failed=True)
+    kit.advance(hours=1)
+    assert caplog.text.count(warning) == 1
+    app.schedules.run("s", due=date(2026, 1, 1))
+    assert caplog.text.count(warning) == 2
 
 
 def test_what_is_owed_stays_small() -> None:
