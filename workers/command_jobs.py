@@ -90,7 +90,8 @@ def _run(ctx: Context, words: Sequence[str]) -> str:
     if process.returncode == SKIP_STATUS:
         raise Skip(last[0].strip())
     if process.returncode or ctx.cancelled:  # a trap may exit with 0, and the work is incomplete
-        raise ChildProcessError(f"{words[0]} ended with {process.returncode}: {last[0].strip()}")
+        said = last[0].strip() or "no output"
+        raise ChildProcessError(f"{words[0]} ended with {process.returncode}: {said}")
     return last[0].strip()
 
 

@@ -35,6 +35,7 @@ def test_the_last_line_is_the_result_and_99_skips(kit: Kit) -> None:
     ("line", "said"),
     [
         ("sh -c 'echo no such table >&2; exit 3'", "sh ended with 3: no such table"),
+        ("sh -c 'exit 3'", "sh ended with 3: no output"),
         ("echo a && echo b", "for &&, write sh -c"),
         ("echo $HOME", r"for \$HOME, write sh -c"),
         ("echo 'a", "No closing quotation"),
