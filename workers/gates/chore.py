@@ -9,7 +9,7 @@ import asyncio
 
 import msgspec
 import structlog
-from attrs import field, frozen
+from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.client.tasks import first_of
@@ -20,7 +20,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
-from coord.workers.gates.condition_reads import filling_read, is_job_of
+from coord.workers.gates.condition_reads import is_job_of
 from coord.workers.gates.conditions import Arrived, duration_text, leaves, timeout_ms
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
 from coord.workers.gates.gate import Gate, GateEvent, GateKeys, GateState, decode, encode
@@ -31,6 +31,7 @@ from coord.workers.gates.released import (
     pass_released,
 )
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
+from coord.workers.jobs.filling import CALL_MS_MAX, filling_read
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
 from coord.workers.jobs.site import Site
@@ -142,6 +143,13 @@ class _Keepers:
         return key.removeprefix(self._places.now).decode(errors="replace").partition("/")
 
 
+@define
+class _Patience:
+    """Until when a batch gate waits for calls of `enqueue_many`; 0 while there is none."""
+
+    until_unix_ms: int = 0
+
+
 @frozen
 class Keeper:
     """Keeps one gate up to date as it is defined; a redefined gate gets a new keeper.
@@ -155,6 +163,7 @@ class Keeper:
         news: set by the owner when one of the gate's own keys has changed.
         absent: the awaited functions of which its queue is known to have no job.
         first: the ends of the keys of the awaited jobs that run first.
+        patience: how long it still waits for calls that fill its queue.
     """
 
     term: Tenure
@@ -165,6 +174,7 @@ class Keeper:
     news: asyncio.Event
     absent: set[Arrived] = field(factory=set)
     first: set[bytes] = field(factory=set)
+    patience: _Patience = field(factory=_Patience)
 
     @property
     def _places(self) -> GateKeys:
@@ -234,7 +244,11 @@ class Keeper:
                     wake_unix_ms = recount_unix_ms
                 else:
                     reading = await self._update(kv, state, now_unix_ms)
-                    wakes = (reading.wake_unix_ms, self._fails_unix_ms(state))
+                    wakes = (
+                        reading.wake_unix_ms,
+                        self._fails_unix_ms(state),
+                        self.patience.until_unix_ms,
+                    )
                     wake_unix_ms = min(
                         (at for at in wakes if at and at > now_unix_ms), default=None
                     )
@@ -255,7 +269,7 @@ class Keeper:
         reading = await read_gate(
             self.term.client, self._places, self.gate, now_unix_ms, state, absent=self.absent
         )
-        if self.gate.rearm == "empty" and await self._is_being_filled(reading):
+        if self.gate.rearm == "empty" and await self._is_being_filled(reading, now_unix_ms):
             return reading
         if state.first or (reading.arrived and reading.verdict.holds):
             after = await self._after_arrival(state, reading, now_unix_ms)
@@ -272,10 +286,15 @@ class Keeper:
             await self._change(kv, after, reading)
         return reading
 
-    async def _is_being_filled(self, reading: GateReading) -> bool:
-        """Tell whether a stage had more jobs to come, which belong into the same batch."""
+    async def _is_being_filled(self, reading: GateReading, now_unix_ms: int) -> bool:
+        """Tell whether a stage or a call had more jobs to come that belong into the same batch."""
         read = filling_read(self.term.places, self.gate.queue, reading.revision)
-        return only((await self.term.client.txn(success=[read])).replies[0]) is not None
+        mark = only((await self.term.client.txn(success=[read])).replies[0])
+        if mark is None or not mark.lease:
+            self.patience.until_unix_ms = 0
+            return mark is not None
+        self.patience.until_unix_ms = self.patience.until_unix_ms or now_unix_ms + CALL_MS_MAX
+        return now_unix_ms < self.patience.until_unix_ms
 
     async def _after_arrival(
         self, state: GateState, reading: GateReading, now_unix_ms: int

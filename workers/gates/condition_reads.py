@@ -38,6 +38,7 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.gates.run_reads import RunHistory
+from coord.workers.jobs.filling import filling_read
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
@@ -137,19 +138,6 @@ def counted_prefixes(places: KeyLayout, leaf: QueueSize | Waited | Drained) -> t
             return (queue_place(places, leaf.queue, place),)
         case _:
             return at.ready, at.parked
-
-
-def filling_prefix(places: KeyLayout) -> bytes:
-    """Return the prefix of the marks that a stage has put only some of its jobs into a queue."""
-    return places.groups + b"@filling/"
-
-
-def filling_read(places: KeyLayout, queue: str, revision: int = 0) -> Range:
-    """Return a read that finds such a mark for one queue."""
-    mark = queue.encode() + b"/"
-    return ops.get(
-        filling_prefix(places), prefix=True, limit=1, value_prefix=mark, revision=revision
-    )
 
 
 def job_keys(places: KeyLayout, job: JobId) -> list[bytes]:

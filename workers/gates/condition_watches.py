@@ -18,7 +18,6 @@ from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.condition_reads import (
     counted_prefixes,
-    filling_prefix,
     job_keys,
     run_prefix,
 )
@@ -33,6 +32,7 @@ from coord.workers.gates.conditions import (
     StoreLeaf,
     Waited,
 )
+from coord.workers.jobs.filling import filling_prefix
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import range_replies

@@ -13,7 +13,6 @@ from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.workers.gates.condition_reads import (
-    filling_prefix,
     observe,
     waited_state,
     waiting_since_unix_ms,
@@ -46,7 +45,9 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import Gate, GateKeys, GateState
 from coord.workers.gates.released import held_back
+from coord.workers.jobs.filling import filling_prefix, filling_read
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.role_fallback import if_permitted
 
 EXPLAINED_JOBS_MAX = 1_000  # waiting jobs that are read only to show an exact count
 
@@ -326,6 +327,11 @@ async def explain(
     for job in map(JobId.parse, state.first):
         if (await client.get(places.space.queue(job.queue).dead + job.item.encode())).kvs:
             warnings.append(f"{job} must succeed first, and is dead; see coord job show {job}")
+    if gate.rearm == "empty" and reading.verdict.holds:
+        mark = filling_read(places.space, gate.queue)
+        with if_permitted():
+            if only((await client.txn(success=[mark])).replies[0]):
+                warnings.append("it waits for the remaining jobs of a stage or of enqueue_many")
     is_settled = state.is_open and (state.by_hand or gate.rearm == "never")
     return GateExplanation(
         gate,

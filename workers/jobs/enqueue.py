@@ -38,6 +38,7 @@ from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
+from coord.workers.jobs.filling import CallMarks
 from coord.workers.jobs.isolation import explain_denial
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
@@ -460,7 +461,10 @@ async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
     except CoordError as error:
         if batch.ids:  # the error is about the others only
             error.add_note(f"{len(batch.ids)} of the {count} jobs were enqueued before this error")
+        if isinstance(error, Refused | Misuse):  # otherwise this would wait for the cluster again
+            await batch.marks.delete()
         raise
+    await batch.marks.delete()
     return [batch.ids[at] for at in range(len(batch.ids))]
 
 
@@ -473,6 +477,7 @@ class _Batch:
         self._built: deque[_Chunk] = deque()
         self._waiting = RoomWait(site.timer)
         self.pending = deque(enumerate(news))
+        self.marks = CallMarks(site, (new.queue for new in news))
         self.ids: dict[int, JobId] = {}
 
     async def send_some(self) -> bool:
@@ -481,6 +486,8 @@ class _Batch:
         The next transaction is built while the cluster handles this one.
         """
         chunk = self._built.popleft() if self._built else await self._fill()
+        if self.pending:
+            await self.marks.put()
         move = chunk.as_move()
         queues = sorted({placed.new.queue for placed in chunk.placed})
         uniques = sorted(chunk.uniques)
@@ -533,6 +540,7 @@ class _Batch:
         task = asyncio.current_task()
         if wait_ms and task is not None and task.cancelling():
             raise asyncio.CancelledError from error  # the refusal has taken its place
+        await self.marks.delete()  # only a batch can make room
         if not (fitting and wait_ms):
             await self._waiting.pause(error, wait_ms)
         for some in filter(None, (chunk.placed[fitting:], chunk.placed[:fitting])):
@@ -573,6 +581,9 @@ class _Batch:
         reached = takewhile(lambda new: new.when_taken is not WhenTaken.REJECT, blocked)
         dropped = (new for new in reached if new.when_taken is WhenTaken.KEEP)
         await _record_dropped(self._site, ((new, taken[new.job.unique]) for new in dropped))
+        one_by_one = (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
+        if len(chunk.placed) > 1 and any(it.new.when_taken in one_by_one for it in chunk.placed):
+            await self.marks.put()
         free = _Chunk()
         joining: list[_Placed] = []
         for placed in chunk.placed:

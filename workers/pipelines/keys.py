@@ -24,7 +24,7 @@ Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
 
 from attrs import frozen
 
-from coord.workers.gates.condition_reads import filling_prefix
+from coord.workers.jobs.filling import filling_prefix
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
 from coord.workers.jobs.names import PIPELINE_GROUPS

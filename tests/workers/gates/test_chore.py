@@ -28,8 +28,11 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.evaluation import read_gate
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs import enqueue
+from coord.workers.jobs.filling import CALL_MS_MAX, MARK_MS, CallMarks
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 
@@ -123,8 +126,8 @@ async def test_a_signal_is_used_up_by_the_batch_it_let_through() -> None:
 async def test_a_job_and_its_signal_that_come_while_the_gate_opens_are_not_parted(monkeypatch):
     world, late = _World(), list[JobId]()
 
-    async def overtaken(*arguments):
-        reading = await read_gate(*arguments)
+    async def overtaken(*arguments, **options):
+        reading = await read_gate(*arguments, **options)
         if reading.verdict.holds and reading.ready and not late:
             late.append(await world.jobs.enqueue("q", Job("f")))
             await world.gates.signal("g", "go")
@@ -353,3 +356,42 @@ async def test_a_wait_at_a_gate_that_was_shut_before_a_compaction_needs_one_watc
     await settle()
     await world.gates.open("g")
     assert (await waiting).by_hand
+
+
+@pytest.mark.parametrize("admit_late", [False, True])
+@in_loop
+async def test_enqueue_many_is_one_batch_however_many_transactions_it_takes(
+    monkeypatch: pytest.MonkeyPatch, admit_late: bool
+) -> None:
+    world, send_some, seen = _World(), enqueue._Batch.send_some, []
+
+    async def slowly(batch: Any) -> bool:
+        world.timer.advance(MARK_MS // 2)  # the call outlasts its first marks
+        world.cluster.advance(MARK_MS // 2)
+        seen.append(await world.is_open("g"))
+        return await send_some(batch)
+
+    monkeypatch.setattr(enqueue, "TXN_OPS_MAX", 10)
+    monkeypatch.setattr(enqueue._Batch, "send_some", slowly)
+    await world.gates.set(Gate("g", QueueSize("q", 8), "q", "empty", admit_late=admit_late))
+    async with world.steward():
+        await world.jobs.enqueue_many([NewJob("q", Job("f"))] * 33)
+        assert len(seen) > 2
+        assert not any(seen)
+        assert await world.is_open("g")
+    assert not (await world.cluster.client().get(b"coord/group/@filling/", prefix=True)).kvs
+
+
+@in_loop
+async def test_calls_that_never_end_do_not_hold_a_batch_gate_shut() -> None:
+    world = _World()
+    await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty"))
+    async with world.steward():
+        await CallMarks(world.jobs.site, ["q"]).put()
+        await world.put("q", 2)
+        world.timer.advance(CALL_MS_MAX - 1)
+        await CallMarks(world.jobs.site, ["q"]).put()
+        assert not await world.is_open("g")
+        assert "remaining jobs" in (await world.gates.explain("g")).warnings[-1]
+        world.timer.advance(1)
+        assert await world.is_open("g")
