@@ -209,6 +209,9 @@ chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60),
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
 	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) --durable 0.04
 
+drill-jobs: $(VENV)/.stamp ## run 20,000 jobs through kills and outages, and list the dead and repeated ones
+	$(BIN)/python -m coord.simulation.chaos.jobs.drill
+
 fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
 	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)
 	HYPOTHESIS_PROFILE=fuzz $(BIN)/python -m pytest -q -m hypothesis --timeout 1200
