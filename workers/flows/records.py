@@ -189,5 +189,5 @@ def line_of(name: str, record: Record) -> JournalLine:
         max(record.ended_unix_ms - record.started_unix_ms, 0),
         record.attempts,
         record.by,
-        record.note[:200] or short_headline(record.error, 200),
+        record.note[:200] or (record.error and short_headline(record.error, 200)),
     )

@@ -103,14 +103,24 @@ def step_options(given: StepChanges) -> StepOptions:
     return StepOptions(**_ALIASES.resolve(given))
 
 
-@attrs.frozen
+@attrs.define(eq=False)
 class Step:
-    """A function with its arguments and options."""
+    """A function with its arguments and options.
+
+    Attributes:
+        arguments: by the names and in the order of their parameters, or else by number.
+    """
 
     function: Callable[..., object]
     args: tuple[object, ...]
     kwargs: dict[str, object]
     options: StepOptions
+    arguments: dict[str, object] = attrs.field(init=False)
+    _is_bare: bool = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._is_bare = _is_bare(self.function)
+        self.arguments = self._bind()
 
     @property
     def label(self) -> str:
@@ -120,6 +130,8 @@ class Step:
             Misuse: it has none.
         """
         function: object = self.function
+        if self._is_bare:
+            return self.options.key or self.function.__name__
         if not callable(function):
             given = type(function).__name__
             detail = f"a step needs a function, not a {given}: write flow.step(f, x), not f(x)"
@@ -134,7 +146,7 @@ class Step:
     def qualified_name(self) -> str:
         """The name of its function with the module, and with the class of a method's object."""
         function = _inner(self.function)
-        if inspect.ismethod(function):
+        if type(function) is MethodType:
             owner = function.__self__
             cls = owner if isinstance(owner, type) else type(owner)
             return f"{qualified_name(cls)}.{function.__name__}"[-NAME_CHARS_MAX:]
@@ -162,10 +174,10 @@ class Step:
         """Remember that its function reads `flow.key`, by whatever way it has found the flow."""
         _key_readers.add(self.qualified_name)
 
-    @property
-    def arguments(self) -> dict[str, object]:
-        """Its arguments by the names and in the order of their parameters, or else by number."""
+    def _bind(self) -> dict[str, object]:
         function, args, kwargs = self.function, self.args, self.kwargs
+        if self._is_bare and not kwargs and len(args) <= function.__code__.co_argcount:
+            return dict(zip(function.__code__.co_varnames, args, strict=False))
         while isinstance(function, functools.partial):
             args, kwargs = (*function.args, *args), function.keywords | kwargs
             function = function.func
@@ -196,6 +208,8 @@ class Step:
         These are the object of a method, and what an inner function reads from the functions that
         are running, of which `body` is the outermost. The scopes around those are like globals.
         """
+        if self._is_bare and "<l" not in self.function.__qualname__:
+            return {}, []
         function = _inner(self.function)
         if inspect.ismethod(function):
             owner = function.__self__  # steps may change a mutable one, which a replay does not
@@ -223,14 +237,14 @@ class Step:
     @property
     def is_async(self) -> bool:
         """Whether its function is a coroutine function."""
-        if _is_bare(self.function):
+        if self._is_bare:
             return bool(self.function.__code__.co_flags & inspect.CO_COROUTINE)
         return inspect.iscoroutinefunction(inspect.unwrap(_inner(self.function)))
 
     @property
     def returns(self) -> Any:
         """The annotated type of its result; Any if there is none."""
-        if _is_bare(self.function):
+        if self._is_bare:
             return _hints(self.function).declared("return")
         function = _inner(self.function)
         function = getattr(function, "__func__", function)

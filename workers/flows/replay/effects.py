@@ -97,7 +97,7 @@ class Wait:
     alarm: Alarm | None = None
 
 
-@frozen
+@define(eq=False)
 class Invoke:
     """Run a step; the result is that of its function, or the exception is thrown in.
 

@@ -192,6 +192,8 @@ class StepCalls:
         if call.kind is Kind.UNDO or call.strict is False:
             return record
         mutable = {name: each for name, each in arguments.items() if type(each) not in SCALARS}
+        if not (mutable or record.has_mutated):
+            return record
         after = (mutable and run.hashed(mutable)) or {}
         changed = [name for name, each in after.items() if each != call.parts.get(name, each)]
         if run.open_calls > 1:  # other tasks may have changed the variables that it reads
