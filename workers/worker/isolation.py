@@ -31,8 +31,9 @@ def runs_alone(held: HeldJob) -> bool:
 def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBack | None:
     """Return the verdict on a last attempt that has crashed among others; None if that counts."""
     is_wanted = held.cancel_reason is None and not (held.is_overdue or held.is_interrupted)
-    # Jobs of a batch function are repeated with their call; other single attempts never are.
-    may_repeat = held.job.attempts_max > 1 or crash.had_company
+    # Jobs of a batch function are repeated with their call, and a replay repeats no recorded step.
+    # Other single attempts never are.
+    may_repeat = held.job.attempts_max > 1 or crash.had_company or held.flow is not None
     if not (is_wanted and may_repeat and held.is_last_attempt) or held.job.crashes > CRASHES_MAX:
         return None
     cause = f"{SPARED}\n{crash.cause}"

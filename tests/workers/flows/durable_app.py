@@ -67,7 +67,8 @@ both_running = asyncio.Barrier(2)
 
 
 async def print_together(path: Path) -> None:
-    if await both_running.wait() == 0:
+    has_crashed = await asyncio.to_thread(path.exists)  # from then on, they run apart
+    if has_crashed or await both_running.wait() == 0:
         await asyncio.to_thread(print_ticket, path)
     await asyncio.Future()
 

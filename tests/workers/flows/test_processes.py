@@ -57,4 +57,4 @@ async def test_a_crash_among_other_jobs_counts_against_the_steps_and_gives_one_m
     async with working(store.client, "tests.workers.flows.durable_app:app", slots=2):
         for job_id in ids:
             assert "failed after 2 attempts: ChildProcessError" in (await store.wait(job_id)).cause
-    assert effects.read_text().split() == ["printed", "printed", "refunded", "refunded"]
+    assert sorted(effects.read_text().split()) == ["printed"] * 3 + ["refunded"] * 2
