@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from coord.client.ops import Text
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.view import RETRY_S as RETRY_S
 from coord.recipes.view import View
 
 Take = Callable[[tuple[Event, ...]], None]
