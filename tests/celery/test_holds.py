@@ -70,7 +70,7 @@ def test_a_copy_is_refused_beside_a_worker_even_if_its_keys_were_deleted(
 ) -> None:
     with connection.Consumer([QUEUE]):
         for _ in range(2):
-            wait_for(lambda: client.get(places.workers, prefix=True).count, PATIENCE_S, str)
+            wait_for(lambda: client.get(places.workers, prefix=True).count > 0, PATIENCE_S, str)
             with pytest.raises(NotDone, match="stop all workers"):
                 copy(client, places)
             client.delete(places.workers, prefix=True)

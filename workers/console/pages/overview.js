@@ -69,13 +69,7 @@ function totals({ jobs, workers, errors, samples }) {
     h(
       "div",
       { class: "totals card" },
-      tile(
-        "Ready",
-        "ready",
-        "/jobs?state=ready",
-        jobs.ready,
-        waitMs > 0 && `oldest ${formatDuration(waitMs)}`,
-      ),
+      tile("Ready", "ready", "/jobs?state=ready", jobs.ready, waitMs > 0 && `oldest ${formatDuration(waitMs)}`),
       tile("Running", "held", "/jobs?state=held", jobs.held, `in ${plural(sum(workers, "slots"), "slot")}`),
       tile("Retrying", "retried", "/errors", sum(errors, "retrying"), kinds("retrying")),
       tile("Dead", "dead", "/jobs?state=dead", jobs.dead, kinds("dead")),
