@@ -289,7 +289,7 @@ async def test_an_error_of_the_first_transaction_has_no_such_note() -> None:
 @in_loop
 async def test_a_job_is_sent_at_most_twice_however_many_keys_are_taken(free_every: int) -> None:
     cluster = LocalCluster()
-    store = JobStore(cluster.client())
+    store = JobStore(cluster.client(), timer=HandTimer())  # time would nest a check of quotas
     news = [NewJob("q", Job("f", unique=f"k{n}"), 4, WhenTaken.KEEP) for n in range(2_000)]
     old = await store.enqueue_many(new for n, new in enumerate(news) if n % free_every)
     cluster.applied.clear()
