@@ -64,7 +64,18 @@ class GrowthFilter:
         """Whether an operation may be proposed."""
         if (use_reserve and self.alarm is MemoryAlarm.FULL) or touches_system(op):
             return True
+        if use_reserve and self._only_marks_claims(op):
+            return True
         return self._growth((expand_all(op),), use_reserve or self.alarm is MemoryAlarm.FULL) <= 0
+
+    def _only_marks_claims(self, op: WriteOp | TxnOp) -> bool:
+        """Whether it adds no more to claimed keys than the record without which no job starts."""
+        if type(op) is Txn:
+            return all(map(self._only_marks_claims, (*op.success, *op.failure)))
+        if not (type(op) is Put and op.ignore_lease and self.store.is_claimed(op.key)):
+            return False
+        growth = OBJECT_BYTES + len(op.key) + len(op.value) - self._size_of(op.key)
+        return growth <= _CLAIM_CREDIT_BYTES and not (op.sequence or op.same_sequence)
 
     def _growth(self, ops: Iterable[WriteOp | TxnOp], has_sessions: bool) -> int:
         """Return the most bytes that operations may add, apart from what is always allowed."""
