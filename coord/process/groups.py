@@ -7,7 +7,6 @@ import sys
 import time
 from collections.abc import Iterator
 
-_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _CLOCKS_DIFFER_S = 0.02
 _STATE, _START_TIME, _IGNORED = 0, 19, 30  # fields of stat after the name; see proc(5)
 
@@ -67,7 +66,7 @@ def _started_s(pid: int) -> float:
     if sys.platform == "linux":
         with open(f"/proc/{pid}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
-        started_s = (int(fields[_START_TIME]) + 2) / _TICKS_PER_S  # it is rounded down
+        started_s = (int(fields[_START_TIME]) + 2) / os.sysconf("SC_CLK_TCK")  # it is rounded down
         return -math.inf if fields[_STATE] == b"Z" else started_s
     else:
         import psutil
