@@ -59,8 +59,8 @@ def dying(flow: Flow, count: int) -> float:
     """Die at the last step; return when the replay has passed all records."""
     for number in range(count):
         flow.step(same, number)
+    flow.wait("die")
     if flow.attempt == 1:
-        flow.wait("die")
         os._exit(9)
     return time.time()
 
