@@ -1,12 +1,14 @@
 """Where in the code of an application a call is made."""
 
-import dis
+import ast
 import functools
 import hashlib
+import linecache
 import os
 import sys
 import sysconfig
 from collections.abc import Iterator
+from itertools import islice
 from types import CodeType, FrameType
 
 from coord import workers
@@ -14,10 +16,6 @@ from coord.workers.child_protocol import sendable
 
 OURS = (os.path.dirname(workers.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
 LIBRARIES = (*{sysconfig.get_path(name) + os.sep for name in ("stdlib", "purelib")}, *OURS)
-_AWAITING = (
-    "GET_AWAITABLE", "LOAD_CONST", "PUSH_NULL", "SEND", "YIELD_VALUE", "RESUME",
-    "JUMP_BACKWARD_NO_INTERRUPT", "END_SEND",
-)  # fmt: skip
 
 
 def calling_frame() -> FrameType:
@@ -43,10 +41,15 @@ def line_text(path: str, number: int) -> str:
 @functools.lru_cache(maxsize=256)
 def is_result_dropped(code: CodeType, offset: int) -> bool:
     """Tell whether the call at an offset, awaited or not, is a statement; if in doubt, no."""
-    after = [each.opname for each in dis.get_instructions(code) if each.offset > offset]
-    if after[:1] == ["GET_AWAITABLE"]:
-        after = [each for each in after if each not in _AWAITING]
-    return after[:1] == ["POP_TOP"]
+    _, end_line, _, end_column = next(islice(code.co_positions(), offset // 2, None))
+    try:
+        tree = ast.parse("".join(linecache.getlines(code.co_filename)))
+    except SyntaxError:  # the file has changed since it was imported
+        return False
+    statements = (each.value for each in ast.walk(tree) if isinstance(each, ast.Expr))
+    values = (each.value if isinstance(each, ast.Await) else each for each in statements)
+    ends = {(it.end_lineno, it.end_col_offset) for it in values if isinstance(it, ast.Call)}
+    return (end_line, end_column) in ends
 
 
 def callers(frame: FrameType | None) -> Iterator[FrameType]:
