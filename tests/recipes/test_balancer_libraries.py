@@ -11,13 +11,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 from typing import Any
 
-import grpc
-import httpx
 import pytest
 
 from coord.errors import Misuse
 from coord.recipes import Balancer, Instance
 
+grpc, httpx = pytest.importorskip("grpc"), pytest.importorskip("httpx")
 aiohttp, requests = pytest.importorskip("aiohttp"), pytest.importorskip("requests")
 pytestmark = [pytest.mark.integration, pytest.mark.filterwarnings("ignore::ResourceWarning")]
 

@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 
 import coord
 from coord.testing.local_cluster import free_base_port, started_cluster, wait_for
 
+httpx = pytest.importorskip("httpx")
 pytest.importorskip("gunicorn")
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]
 
