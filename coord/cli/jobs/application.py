@@ -13,7 +13,7 @@ from attrs import frozen
 from click.core import ParameterSource
 
 from coord.client.ops import key_bytes
-from coord.client.settings import endpoints_from, names_cluster
+from coord.client.settings import ENDPOINTS_VARIABLE, names_cluster
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
@@ -85,7 +85,8 @@ def job_space(command: Callable[..., Any]) -> Callable[..., Any]:
             given["endpoints"] = ",".join(loaded.app.endpoints) or given["endpoints"]
         given |= {"app": app} if "app" in takes else {}
         places = places_for(space, loaded and app)
-        if loaded and space is None and not endpoints_from(given["endpoints"], os.environ):
+        is_embedded = given["endpoints"] is None and not os.getenv(ENDPOINTS_VARIABLE, "").strip()
+        if loaded and space is None and is_embedded:
             _warn_if_shared(loaded.app)
         return command(*args, places=places, **given)
 
