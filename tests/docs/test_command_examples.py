@@ -206,6 +206,8 @@ def test_examples_run_on_roles_and_users(line, member, shell):
     if not line.startswith("role add"):
         shell(*(f"role add {name}" for name in ("reader", "viewer", "operator", "worker")))
         shell("role grant reader read --prefix config/", "role grant reader read config/colour")
+    if line.startswith("role renew mailer"):
+        shell("role add mailer --like enqueuer --queue mail")
     if " add " not in line:
         shell("user add ann --role operator")
     shell(line)

@@ -65,10 +65,10 @@ def test_tasks_are_found_in_the_modules_of_a_package(manage, tmp_path):
     assert "its tasks will not run: blog.tasks.absent" in log
 
 
-def test_a_job_that_is_killed_with_its_neighbour_does_not_begin_again(start, endpoints, tmp_path):
+def test_a_job_that_is_killed_after_its_neighbour_does_not_begin_again(start, endpoints, tmp_path):
     start(*WORKER, "-c2", "--ttl=30")
     with App(endpoints, space=f"{tmp_path.name}/") as app:
-        for limit_ms in (0, 500):
+        for limit_ms in (3000, 500):
             app.jobs.enqueue("default", Job("hang_once", attempts_max=1, hard_limit_ms=limit_ms))
         wait_for(lambda: len(lines(tmp_path / "event")) == 2, 120, (tmp_path / "log").read_text)
         assert app.jobs.counts("default")[State.DEAD] == 2

@@ -186,14 +186,14 @@ async def test_a_stop_returns_running_and_waiting_jobs(store: JobStore, name: st
 
 
 @in_loop
-async def test_the_jobs_of_a_lost_worker_share_a_call_again(store: JobStore) -> None:
+async def test_the_jobs_of_a_lost_worker_run_apart(store: JobStore) -> None:
     await LimitStore(store.client).set("api", Limit(rate=30, burst=3))
     ids = await put(store, "child", ["once"] * 3, limits=("api",))
     async with working(store.client, APP):
         await shows(store, "running", times=3)
         held = await store.client.get(store.places.queue("default").held, prefix=True)
         await cast(Any, store.client).revoke(held.kvs[0].lease)
-        assert [(result(each), each.attempt) for each in await endings(store, ids)] == [(3, 2)] * 3
+        assert [(result(each), each.attempt) for each in await endings(store, ids)] == [(1, 2)] * 3
 
 
 @in_loop
