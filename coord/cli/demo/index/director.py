@@ -31,7 +31,7 @@ from coord.cli.demo.index.view import Build, View, admitted, view_of
 from coord.client.tasks import first_of, unless
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.run import RUN_ENDED
@@ -87,10 +87,11 @@ class _Expected:
 
 @define
 class _Losses:
-    """The killed processes, and the builders before and after."""
+    """The killed processes, the jobs that the worker held, and the builders before and after."""
 
     node: Node | None = None
     worker: str = ""
+    jobs: Sequence[JobId] = ()
     builders: list[str] = Factory(list)
     caught_up: bool = False
 
@@ -277,9 +278,9 @@ class Director:
             self._processes.freeze(worker)
         try:
             await asyncio.sleep(SETTLE_S)
-            if not await _holds(client, name):
+            if not (held := await _held_by(client, name)):
                 return
-            self._losses.worker = name
+            self._losses.worker, self._losses.jobs = name, held
             await self._processes.kill(name)
         finally:
             for worker in self._survivors:
@@ -398,6 +399,7 @@ class Director:
             answers=answers,
             trouble=self._trouble,
             left_out=left_out(Path(published.path)) if published else (),
+            taken_over=view.taken_over(self._losses.jobs, self._losses.worker) if view else 0,
         )
 
 
@@ -424,7 +426,8 @@ def _size_of(published: keys.Published) -> IndexSize:
     return IndexSize(published.files, published.terms, published.occurrences)
 
 
-async def _holds(client: aio.Client, worker: str) -> bool:
-    """Whether a worker holds a job of the limited queue, according to the cluster."""
-    held = await client.get(app.places.queue(keys.QUEUE).held_by(worker), prefix=True, limit=1)
-    return bool(held.kvs)
+async def _held_by(client: aio.Client, worker: str) -> list[JobId]:
+    """Return the jobs of the limited queue that a worker holds, according to the cluster."""
+    prefix = app.places.queue(keys.QUEUE).held_by(worker)
+    held = await client.get(prefix, prefix=True)
+    return [JobId(keys.QUEUE, kv.key.removeprefix(prefix).decode()) for kv in held.kvs]

@@ -39,6 +39,7 @@ class Summary(msgspec.Struct, frozen=True):
         answers: the queries, answered from the copy of a worker.
         trouble: what went wrong, as text; empty if nothing did.
         left_out: the files that are not in the index, with the reasons.
+        taken_over: number of jobs that the killed worker held and another one completed.
     """
 
     files: int
@@ -60,6 +61,7 @@ class Summary(msgspec.Struct, frozen=True):
     answers: list[Answer]
     trouble: str = ""
     left_out: Sequence[LeftOut] = ()
+    taken_over: int = 0
 
 
 def summary_lines(summary: Summary) -> Iterator[str]:
@@ -79,6 +81,7 @@ def summary_lines(summary: Summary) -> Iterator[str]:
     yield (
         f"killed -9: node {summary.killed_node or 'none'},"
         f" worker {summary.killed_worker or 'none'};"
+        f" {summary.taken_over} of its jobs taken over,"
         f" {summary.retries} retries, {summary.duplicates_refused} duplicates refused;"
         f" builders in turn: {', '.join(summary.builders) or 'none'}"
     )

@@ -2,18 +2,18 @@
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 import msgspec
-from attrs import frozen
+from attrs import Factory, frozen
 
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.pipeline import STAGES
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.progress import Progress
-from coord.workers.jobs.job import JobOutcome, decode_ending
+from coord.workers.jobs.job import JobId, JobOutcome, decode_ending
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelineKeys, group_of
@@ -77,6 +77,7 @@ class View:
         publications: how often its key was written; more than once per build is an error.
         received: what each worker reported about its copy.
         versions: number of indexes that elected builders have published.
+        done_by: the worker that has completed a job, by the id of the job.
     """
 
     builds: tuple[Build, ...]
@@ -89,6 +90,7 @@ class View:
     publications: int
     received: dict[str, keys.Received]
     versions: int = 0
+    done_by: dict[str, str] = Factory(dict)
 
     @property
     def jobs(self) -> tuple[JobOutcome, ...]:
@@ -99,6 +101,13 @@ class View:
     def retries(self) -> int:
         """Number of attempts beyond the first, of all ended jobs."""
         return sum(max(ending.attempt - 1, 0) for ending in self.jobs)
+
+    def taken_over(self, jobs: Iterable[JobId], worker: str) -> int:
+        """Return how many of the `jobs` that `worker` held were completed by another worker.
+
+        `retries` does not tell: a job that is lost before or just after its start loses no attempt.
+        """
+        return sum(self.done_by.get(job, worker) != worker for job in jobs)
 
     @property
     def trouble(self) -> str:
@@ -138,13 +147,14 @@ def view_of(found: Mapping[bytes, KeyValue]) -> View:
         if "/" not in name and (run := decode_run(kv.value)) is not None
     }
 
-    def endings(build: str, stage: str) -> tuple[JobOutcome, ...]:
-        kvs = below(_PLACES.group_ended(group_of(build, stage))).values()
-        return tuple(ending for kv in kvs if (ending := decode_ending(kv.value)) is not None)
+    def endings(build: str, stage: str) -> dict[str, JobOutcome]:
+        kvs = below(_PLACES.group_ended(group_of(build, stage))).items()
+        return {job: ending for job, kv in kvs if (ending := decode_ending(kv.value)) is not None}
 
+    ended = {(name, stage): endings(name, stage) for name in runs for stage in STAGES}
     return View(
         builds=tuple(
-            Build(name, runs[name], {stage: endings(name, stage) for stage in STAGES})
+            Build(name, runs[name], {stage: tuple(ended[name, stage].values()) for stage in STAGES})
             for name in sorted(runs)
         ),
         builder=max(builders, key=lambda name: builders[name].create_revision, default=""),
@@ -160,6 +170,12 @@ def view_of(found: Mapping[bytes, KeyValue]) -> View:
         publications=published.version if published else 0,
         versions=version.version if version else 0,
         received={name: _read(kv, keys.Received) for name, kv in below(keys.RECEIVED).items()},
+        done_by={
+            job: ending.worker
+            for jobs in ended.values()
+            for job, ending in jobs.items()
+            if ending.state is State.DONE
+        },
     )
 
 

@@ -52,7 +52,7 @@ def test_the_index_is_complete_though_the_leader_and_a_worker_were_killed(
     assert summary["complete"], ran.stderr.decode()
     assert ran.returncode == 0
     assert (summary["files"], summary["builds"]) == (160 + CHANGES, 2)
-    assert summary["retries"] >= 1
+    assert summary["taken_over"] >= 1
     assert summary["killed_node"]
     assert summary["killed_worker"]
     if victim == "builder":
