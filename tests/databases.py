@@ -35,7 +35,7 @@ class Database:
     """A server that can be killed and started again."""
 
     def __init__(self, kind: str, folder: Path) -> None:
-        self.port, data = free_base_port(1), str(folder / "data")
+        self.port, data = free_base_port(1) + 11, str(folder / "data")
         self._log = folder / "log"
         if kind == "postgresql":
             self.url = f"postgresql://test@127.0.0.1:{self.port}/postgres"

@@ -17,6 +17,10 @@ RELEASED = [
     if path.read_bytes() != (EXAMPLES / path.name).read_bytes()
 ]
 
+WARNED = {
+    "06_config.py": "the setting 'rate' in Config of 'examples/settings/' is invalid, so its last "
+    "valid value is used: Expected `int`, got `str`\n"
+}
 PRINTED = {
     "01_put_get.py": """\
 hello
@@ -209,14 +213,18 @@ def test_an_example_prints_what_it_should_however_often_it_is_run(
 ) -> None:
     for _ in range(2):
         ran = _run(EXAMPLES / name, environment)
-        assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], "", 0)
+        assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], WARNED.get(name, ""), 0)
 
 
 @pytest.mark.parametrize("path", RELEASED, ids=lambda path: f"{path.parts[-3]}-{path.stem}")
 def test_an_example_of_a_release_prints_the_same(path: Path, environment: dict[str, str]) -> None:
     ran = _run(path, environment)
     others = re.sub(r".*: UnitWarning: .*\n  .*\n", "", ran.stderr)
-    assert (ran.stdout, others, ran.returncode) == (PRINTED[path.name], "", 0)
+    assert (ran.stdout, others, ran.returncode) == (
+        PRINTED[path.name],
+        WARNED.get(path.name, ""),
+        0,
+    )
 
 
 def _run(program: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:

@@ -95,7 +95,8 @@ def test_a_worker_that_wakes_ends_the_job_that_others_have_by_now(mac, cluster):
     if not mac.is_masked:
         pytest.skip("this machine does not sleep on demand")
     mac.environment |= {"COORD_ENDPOINTS": cluster.endpoints, "SPACE": "woken/"}
-    worker, pids = hanging_job(mac, "--ttl", "600", MASK_SLEEP_S=HOUR)
+    # Only the worker's clock jumps. Without the option, the cluster would confirm its claim.
+    worker, pids = hanging_job(mac, "--ttl", "600", "--stop-at-lease-end", MASK_SLEEP_S=HOUR)
     worker.send_signal(signal.SIGPROF)
     assert [wait_for_exit(pid, PATIENCE_S) for pid in pids] == [True, True]
 
