@@ -755,14 +755,7 @@ TxnOpReply = (
     | FoldersReply
 )
 Reply = (
-    PutReply
-    | DeleteReply
-    | RangeReply
-    | TxnReply
-    | ClaimReply
-    | GiveBackReply
-    | SizeReply
-    | FoldersReply
+    TxnOpReply
     | CompactReply
     | LeaseGrantReply
     | LeaseRevokeReply
