@@ -373,6 +373,12 @@ def missing(key: Text, *, prefix: bool = False) -> Compare:
     return msgspec.structs.replace(compare, range_end=prefix_end(compare.key))
 
 
+def count(prefix: Text, relation: Relation, number: int) -> Compare:
+    """Compare the number of keys that begin with `prefix`; all members need version 0.5.0."""
+    compare = _compare(prefix, CompareTarget.COUNT, relation, number)
+    return msgspec.structs.replace(compare, range_end=prefix_end(compare.key))
+
+
 def _compare(key: Text, target: CompareTarget, relation: str, value: bytes | int) -> Compare:
     result = _RELATIONS.get(relation)
     if result is None:

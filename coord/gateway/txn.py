@@ -180,11 +180,11 @@ _COMPARED = {
 def _compare_of(compare: Message) -> Compare:
     try:
         target, result = CompareTarget(compare.target), CompareResult(compare.result)
-    except ValueError:
+        field = _COMPARED[target]
+    except (ValueError, KeyError):
         # etcd accepts these, and treats every such condition as true.
         raise Fault(Code.INVALID_ARGUMENT, "etcdserver: unknown compare") from None
-    value = getattr(compare, _COMPARED[target])
-    return Compare(compare.key, target, result, value, compare.range_end)
+    return Compare(compare.key, target, result, getattr(compare, field), compare.range_end)
 
 
 # --- to etcd's messages -------------------------------------------------------------------------

@@ -17,7 +17,8 @@ PACKED_LEVEL = 4  # snapshots with packed keys
 BUDGET_LEVEL = 5  # entries with a budget
 PARTS_LEVEL = 6  # incremental snapshots
 FOR_EACH_LEVEL = 6  # the operation ForEach
-FEATURE_LEVEL = PARTS_LEVEL
+COUNT_LEVEL = 7  # compares of the number of keys
+FEATURE_LEVEL = COUNT_LEVEL
 """The protocol edition of this version."""
 
 

@@ -50,6 +50,7 @@ class CompareTarget(IntEnum):
     MOD = 2
     VALUE = 3
     LEASE = 4
+    COUNT = 5  #: no field, but the number of keys in the range
 
 
 class CompareResult(IntEnum):
@@ -177,6 +178,9 @@ class Column(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.values[row] if self.values else b""
 
 
+_NO_FENCES = (CompareTarget.VALUE, CompareTarget.COUNT)
+
+
 class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):
     """A short form of a nested transaction that repeats the same edits; see expansion.py.
 
@@ -198,7 +202,7 @@ class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):
         rows = self.rows
         if not rows or any(len(each.values) not in (0, rows) for each in self.columns):
             raise ValueError("ForEach needs rows, and in a column a value for each or none")
-        if len(self.fences) != len(self.items) or self.target is CompareTarget.VALUE:
+        if len(self.fences) != len(self.items) or self.target in _NO_FENCES:
             raise ValueError("ForEach needs a number as the fence of each item")
         if not self.items and any(each.delete for each in self.columns):
             raise ValueError("ForEach needs items to delete")

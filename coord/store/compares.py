@@ -16,7 +16,7 @@ from coord.store.spans import high_of
 
 _NOTHING = KeyValue(b"", b"", 0, 0, 0)
 _SUMMARIZED_KEYS = 16_384  # the charge for a range of any size, if summaries can answer
-_VALUE = CompareTarget.VALUE
+_VALUE, _COUNT = CompareTarget.VALUE, CompareTarget.COUNT
 _FIELDS = {
     CompareTarget.VERSION: attrgetter("version"),
     CompareTarget.CREATE: attrgetter("create_revision"),
@@ -45,6 +45,9 @@ def holds(space: Keyspace, compare: Compare) -> bool:
     """
     if (type(compare.value) is bytes) is not (compare.target is _VALUE):
         raise Rejection(ErrorCode.INVALID_OPTION, wrong_value_type(compare))
+    if compare.target is _COUNT:
+        high = high_of(compare.range_end) if compare.range_end else compare.key + b"\0"
+        return _RELATIONS[compare.result](space.count(compare.key, high), compare.value)
     if not compare.range_end:
         return _relates(compare, space.current(compare.key))
     low, high = compare.key, high_of(compare.range_end)

@@ -20,13 +20,14 @@ from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
 from coord.node.membership.host_stats import HostStats
 from coord.node.membership.memory_policy import MemoryPolicy
-from coord.node.peers import FOR_EACH_LEVEL, Forward, ForwardRejected, peer_frames
+from coord.node.peers import COUNT_LEVEL, FOR_EACH_LEVEL, Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame, only_renews
 from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.requests import CompareTarget, Txn, TxnOp, WriteOp
 from coord.raft.messages import Propose, Role
 from coord.transport.base import PeerTransport
 
@@ -111,6 +112,9 @@ class Proposer:
 
     def _readable(self, drain: WriteBatch) -> WriteBatch:
         """Return the frames in a form that all members can decode."""
+        if self._directory.all_support(COUNT_LEVEL):
+            return drain
+        drain = drain.refusing(_compares_count, "a compare of the number of keys")
         return drain if self._directory.all_support(FOR_EACH_LEVEL) else drain.expanded()
 
     def send_renewals(self, now_ms: float) -> None:
@@ -275,3 +279,10 @@ class Proposer:
             detail=detail,
         )
         self._peers.send(peer, peer_frames.encode(rejected))
+
+
+def _compares_count(op: WriteOp | TxnOp) -> bool:
+    return type(op) is Txn and (
+        any(each.target is CompareTarget.COUNT for each in op.compare)
+        or any(map(_compares_count, (*op.success, *op.failure)))
+    )

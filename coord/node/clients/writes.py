@@ -22,7 +22,14 @@ from coord.protocol.codec import client_frames, encode_batch, node_frames
 from coord.protocol.expansion import expand_all, expansion_bytes
 from coord.protocol.frames import Batch, Budget, WriteFrame, WriteRejected, WriteReply, only_renews
 from coord.protocol.ids import LogIndex
-from coord.protocol.requests import ErrorReply, LeaseKeepAliveReply, PutReply, Reply
+from coord.protocol.requests import (
+    ErrorReply,
+    Invalid,
+    LeaseKeepAliveReply,
+    PutReply,
+    Reply,
+    WriteOp,
+)
 from coord.raft.messages import Entry
 from coord.store.sizes import answer_bytes
 
@@ -91,6 +98,16 @@ class WriteBatch:
         for encoded, frame, origin, identity in self.items():
             if expansion_bytes(frame.ops):
                 frame = replace(frame, ops=tuple(map(expand_all, frame.ops)))
+                encoded = client_frames.encode(frame)
+            batch.add(encoded, frame, origin, identity)
+        return batch
+
+    def refusing(self, is_new: Callable[[WriteOp], bool], what: str) -> "WriteBatch":
+        """Return the frames with refusals in place of operations that some member cannot decode."""
+        batch, refusal = WriteBatch(), Invalid(ErrorCode.MEMBERS_TOO_OLD, what)
+        for encoded, frame, origin, identity in self.items():
+            if any(map(is_new, frame.ops)):
+                frame = replace(frame, ops=tuple(refusal if is_new(op) else op for op in frame.ops))
                 encoded = client_frames.encode(frame)
             batch.add(encoded, frame, origin, identity)
         return batch

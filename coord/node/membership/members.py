@@ -21,6 +21,7 @@ from coord.node.membership.non_members import NonMembers
 from coord.node.membership.silence import SilenceLog
 from coord.node.peers import (
     BUDGET_LEVEL,
+    COUNT_LEVEL,
     ExitNotice,
     Introduce,
     JoinDecision,
@@ -534,7 +535,8 @@ class Members:
             )
         if approval := self._missing_approval(request, held):
             return JoinDecision.WAIT, approval
-        if request.level < BUDGET_LEVEL and self._directory.all_support(BUDGET_LEVEL):
+        levels = (BUDGET_LEVEL, COUNT_LEVEL)
+        if any(request.level < level and self._directory.all_support(level) for level in levels):
             return JoinDecision.REFUSED, (
                 f"this cluster uses formats that the version of {request.name} cannot read: "
                 f"upgrade it to coord {VERSION} and start it again"

@@ -299,6 +299,8 @@ class DumbStore:
             CompareResult.GREATER: lambda found, given: found > given,
             CompareResult.LESS: lambda found, given: found < given,
         }
+        if compare.target is CompareTarget.COUNT:
+            return tests[compare.result](len(kvs), compare.value)
         found = [getattr(kv, fields[compare.target]) for kv in kvs] or [0]
         return all(tests[compare.result](each, compare.value) for each in found)
 

@@ -6,6 +6,7 @@ from typing import Any, cast
 import pytest
 
 from coord.errors import ErrorCode
+from coord.node.peers import COUNT_LEVEL
 from coord.protocol import limits
 from coord.protocol.model import Cause
 from coord.protocol.requests import (
@@ -26,6 +27,7 @@ from coord.protocol.requests import (
     TxnReply,
 )
 from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.harness.lone_node import LoneNode
 from coord.store.history import Change
 
 EQ, GT, LT, NE = (
@@ -95,6 +97,23 @@ def test_a_compare_looks_at_every_key_of_a_long_range(keys: int) -> None:
     for compared in (keys - 1, keys):
         last = Compare(b"r", CompareTarget.CREATE, LT, compared + 2, b"s")
         assert holds(feed, last) == (compared == keys)
+
+
+def test_a_count_compares_the_number_of_keys_in_the_range() -> None:
+    feed = Feed()
+    feed.many(Put(b"a"), Put(b"a/1"), Put(b"a/2"), Put(b"b"))
+    for key, end, count in ((b"a/", b"a0", 2), (b"a", b"", 1), (b"c", b"", 0), (b"a", b"\0", 4)):
+        found = [Compare(key, CompareTarget.COUNT, LT, most, end) for most in (count, count + 1)]
+        assert [holds(feed, each) for each in found] == [False, True]
+    assert holds(feed, Compare(b"b", CompareTarget.COUNT, EQ, 0, b"a"))
+
+
+def test_a_count_stays_out_of_the_log_until_all_members_know_it() -> None:
+    counting = Txn((), (Txn((Compare(b"a", CompareTarget.COUNT, LT, 1),), (Put(b"a"),)),))
+    replies: Any = LoneNode(feature_level=COUNT_LEVEL - 1).write(counting, Put(b"b"))
+    assert (replies[0].code, type(replies[1])) == (ErrorCode.MEMBERS_TOO_OLD, PutReply)
+    replies = LoneNode(feature_level=COUNT_LEVEL).write(counting)
+    assert replies[0].replies[0].succeeded
 
 
 def test_all_compares_must_hold_and_none_is_true() -> None:

@@ -136,7 +136,7 @@ class Draws:
         value: bytes | int = self._random.randrange(self._twin.revision + 1)
         if is_value:
             value = b"%d" % self._random.randrange(4)
-        elif target is CompareTarget.VERSION:
+        elif target in (CompareTarget.VERSION, CompareTarget.COUNT):
             value = self._random.randrange(3)
         return Compare(self.key(), target, result, value, self._often(b"", self._one(ENDS)))
 
