@@ -268,7 +268,7 @@ def _fail(spec: Pipeline, run: Run, facts: Facts) -> Run:
     failing = {
         stage.name: tally
         for stage in spec.stages
-        if (tally := facts.tally(stage.name)).failed
+        if (tally := facts.tally(stage.name)).has_failure
         and stage.name not in stopped
         and _is_final(stage, run.stages[stage.name])
     }
@@ -323,7 +323,7 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
         if stage.name in stopped:
             after = _stop_stage(before, facts.tally(stage.name))
         elif before.state is not StageState.WAITING:
-            after = _run_stage(stage, before, facts, fail_fast=run.fail_fast)
+            after = _run_stage(stage, before, run, facts)
         elif any(facts.tally(name).open for name in stopped):
             continue  # what cleans up after a failure must not overlap with the stopped jobs
         else:
@@ -445,16 +445,19 @@ def _timed_out(
     return state, f"it has waited {waited} in vain until {found.missing_text()}"
 
 
-def _run_stage(stage: Stage, at: StageRun, facts: Facts, *, fail_fast: bool) -> StageRun:
+def _run_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
     tally = facts.tally(stage.name)
     if at.reviving:
         return at if facts.to_revive(stage.name) else msgspec.structs.replace(at, reviving=False)
-    if tally.failed and fail_fast and _is_final(stage, at):
+    if tally.has_failure and run.fail_fast and _is_final(stage, at):
         return at  # for `_fail`
     # The counts may be older than the run: no open job may also mean that none was seen yet.
     if at.state is StageState.OPEN or tally.open or len(tally.ended) < at.released:
         return at
-    if tally.failed and _is_final(stage, at):
+    # A worker stops jobs before the death that causes this is stored, and may be lost in between.
+    if tally.stopped and any(facts.tally(name).open for name in run.stages):
+        return at
+    if (tally.failed and _is_final(stage, at)) or (tally.stopped and stage.on_failure != "retry"):
         return msgspec.structs.replace(at, state=StageState.FAILED, cause=_failures(tally))
     if tally.failed and stage.on_failure == "retry":
         return msgspec.structs.replace(

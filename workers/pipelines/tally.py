@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from attrs import define, field
 
 from coord.protocol.model import Event, EventKind, KeyValue
+from coord.workers.jobs.durable import STOPPED
 from coord.workers.jobs.job import decode_ending
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX
 from coord.workers.jobs.states import State
@@ -25,11 +26,18 @@ class Tally:
     """The errors of the dead ones among them, each in one line."""
     skipped: dict[str, str] = field(factory=dict)
     """The successful jobs that have raised `Skip`, with their reasons."""
+    stopped: set[str] = field(factory=set)
+    """The failed jobs that were only cancelled because the pipeline stops."""
 
     @property
     def done(self) -> int:
         """Number of successful jobs."""
         return len(self.ended) - len(self.failed)
+
+    @property
+    def has_failure(self) -> bool:
+        """Whether a job has failed that was not just stopped."""
+        return len(self.failed) > len(self.stopped)
 
     @property
     def total(self) -> int:
@@ -40,6 +48,7 @@ class Tally:
         """Count a job no longer as ended."""
         self.ended.pop(job, None)
         self.failed.discard(job)
+        self.stopped.discard(job)
         for details in (self.failed_at, self.errors, self.skipped):
             details.pop(job, None)
 
@@ -83,6 +92,8 @@ class Tallies:
             if state is not State.DONE:
                 tally.failed.add(job)
                 tally.failed_at[job] = kv.mod_revision
+            if ending is not None and state is State.CANCELLED and ending.cause.startswith(STOPPED):
+                tally.stopped.add(job)
 
     def _delete(self, key: bytes) -> None:
         name, kind, job = self._parse(key)

@@ -1,10 +1,15 @@
 """What a pipeline does next, from what is known: tables of situations and moves."""
 
+from typing import Any
+
 import msgspec
 import pytest
 from attrs import evolve
 
+from coord.protocol.model import KeyValue
 from coord.workers.gates.conditions import AnyOf, Ended, Signal, SignalRecord, Size, Time
+from coord.workers.jobs.durable import STOPPED
+from coord.workers.jobs.job import JobOutcome, encode_ending
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.plan import (
     EndJobs,
@@ -20,7 +25,7 @@ from coord.workers.pipelines.plan import (
 )
 from coord.workers.pipelines.run import Run, RunState, StageRun, StageState
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
-from coord.workers.pipelines.tally import Tally
+from coord.workers.pipelines.tally import Tallies, Tally
 
 NOW = 1_000
 A, B = (JobTemplate("a"),), (JobTemplate("b"),)
@@ -198,3 +203,27 @@ def test_a_job_that_fails_again_while_others_are_put_back_has_had_its_round(
         advance(spec, run, evolve(_facts({"s": tally}), reviving={"s": 10})).stages["s"].state
         is state
     )
+
+
+def _one_stopped() -> Tally:
+    tallies = Tallies(b"")
+    ending = JobOutcome(State.CANCELLED, "w", cause=STOPPED + "stage one failed")
+    tallies.put(KeyValue(b"two/ended/q:1", encode_ending(ending), 1, 1, 1, 0))
+    return tallies.of("two")
+
+
+@pytest.mark.parametrize("on_failure", ["stop", "continue"])
+@pytest.mark.parametrize(
+    ("one", "states"),
+    [
+        (_tally(1), ["running", "running", "running"]),
+        (_tally(0, 0, 1), ["failed", "failed", "cancelled"]),
+        (_tally(0, 1), ["failed", "done", "failed"]),  # its worker was lost, and it ran again
+    ],
+)
+def test_a_job_that_is_stopped_before_the_cause_is_stored_is_neither_ignored_nor_blamed(
+    on_failure: Any, one: Tally, states: list[str]
+) -> None:
+    spec = Pipeline("p", (Stage("one", A), Stage("two", B, on_failure=on_failure)))
+    facts = _facts({"one": one, "two": _one_stopped()})
+    assert _states(advance(spec, _run(one=R, two=R), facts)) == states
