@@ -20,7 +20,9 @@ def with_owed(
     """Return a state in which two due times, and those between them, wait behind all others."""
     previous = dict(state.interval_starts).get(first_unix_ms) or interval_start(rule, first_unix_ms)
     spans = [*state.owed, OwedSpan(rule, previous, first_unix_ms, last_unix_ms)]
-    if state.owed and (spans[-2].rule, spans[-2].last_unix_ms) == (rule, previous):
+    # A rule that was replaced for a while had due times in between, which never applied.
+    is_next = next_due(rule, previous) == first_unix_ms
+    if is_next and state.owed and (spans[-2].rule, spans[-2].last_unix_ms) == (rule, previous):
         spans[-2:] = [replace(spans[-2], last_unix_ms=last_unix_ms)]
     state = replace(state, owed=tuple(spans))
     return state if state.buffered_unix_ms else moved_up(state)

@@ -191,7 +191,7 @@ def after_edit(
     state = msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
     if old is None or new is None or old.rule == new.rule:
         return state
-    has_intervals = state.firings or state.buffered_unix_ms
+    has_intervals = state.firings or state.buffered_unix_ms or old.overlap is Overlap.QUEUE_ALL
     return _join_intervals(state, old.rule, new.rule) if has_intervals else state
 
 

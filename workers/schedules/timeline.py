@@ -10,7 +10,7 @@ from itertools import islice, pairwise
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.schedules.edits import Version
 from coord.workers.schedules.runs import Fired
-from coord.workers.schedules.schedule import Rule
+from coord.workers.schedules.schedule import Overlap, Rule
 from coord.workers.schedules.times import dues, interval_start, previous_due
 
 
@@ -45,12 +45,14 @@ class Timeline:
 
 
 def _former_rules(history: Sequence[Version], firings: Sequence[Fired]) -> list[tuple[Rule, int]]:
-    """Return the rules that were replaced since the first run, each with the time of that edit."""
-    if not firings:
-        return []
-    first_unix_ms = firings[0].firing.fired_unix_ms if firings[0].number == 1 else 0
+    """Return the replaced rules that have run or owed anything, each with the time of that edit."""
+    first_unix_ms = UNIX_MS_MAX
+    if firings:
+        first_unix_ms = firings[0].firing.fired_unix_ms if firings[0].number == 1 else 0
     edits = (each.edit for each in history)
-    rules = [(edit.schedule.rule, edit.at_unix_ms) for edit in edits if edit.schedule is not None]
+    versions = [(edit.schedule, edit.at_unix_ms) for edit in edits if edit.schedule is not None]
     return [
-        (old, at) for (old, _), (new, at) in pairwise(rules) if old != new and at >= first_unix_ms
+        (old.rule, at)
+        for (old, _), (new, at) in pairwise(versions)
+        if old.rule != new.rule and (at >= first_unix_ms or old.overlap is Overlap.QUEUE_ALL)
     ]

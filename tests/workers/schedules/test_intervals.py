@@ -114,6 +114,29 @@ def test_every_interval_runs_in_order_across_pauses_and_edits(kit: Kit) -> None:
     assert (app.schedules.intervals("s", holes=True), events) == ((), [])
 
 
+def test_a_rule_that_returns_owes_nothing_for_the_time_in_between(kit: Kit) -> None:
+    app.schedule("s", "@hourly", slow.call(1), overlap="queue_all")
+    app.schedules.pause("s")
+    kit.advance(hours=2, minutes=10)
+    app.schedules.edit("s", cron="0 12 * * *")
+    kit.advance(hours=2)
+    app.schedules.edit("s", cron="@hourly")
+    kit.advance(hours=1)
+    app.schedules.edit("s", cron="0 12 * * *")
+    app.schedules.resume("s")
+    kit.advance(hours=1)
+    assert [(start.hour, due.hour) for start, due in covered] == [(0, 1), (1, 2), (2, 5)]
+
+
+def test_an_edit_before_the_first_run_leaves_no_time_uncovered(kit: Kit) -> None:
+    app.schedule("s", "0 12 * * *", slow.call(1), overlap="queue_all")
+    kit.advance(hours=2, minutes=10)
+    app.schedules.edit("s", cron="@hourly")
+    kit.advance(hours=2)
+    assert [(start.hour, due.hour) for start, due in covered] == [(12, 3), (3, 4)]
+    assert [(it.start, it.due) for it in app.schedules.intervals("s")] == covered
+
+
 @pytest.mark.parametrize(("removes", "count", "hour"), [(True, 3, 2), (False, 2, 3)])
 def test_due_times_that_an_edit_drops_are_an_event(
     kit: Kit, removes: bool, count: int, hour: int
