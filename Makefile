@@ -222,6 +222,10 @@ bench-jobs: $(VENV)/.stamp ## compare jobs with seven other Python queues; fails
 	$(INSTALL) --group bench --group bench-jobs
 	$(BIN)/python -m benchmarks.compare_jobs
 
+bench-fleet: $(VENV)/.stamp ## compare a fleet of workers with Celery and Dramatiq; ARGS may name loads; fails if a goal is missed
+	$(INSTALL) --group bench
+	$(BIN)/python -m benchmarks.fleet $(ARGS)
+
 bench-flows: $(VENV)/.stamp ## measure durable functions; with DBOS=python, beside the DBOS of that interpreter
 	$(BIN)/python -m benchmarks.flows $(if $(DBOS),--dbos $(DBOS))
 

@@ -21,37 +21,13 @@ from pathlib import Path
 
 import click
 
+from benchmarks.slow_link import Link, relay
 from coord import aio
 from coord.testing.local_cluster import free_base_port, stop
 
 COMMAND = (sys.executable, "-m", "coord.cli")
 MIB = 2**20
-PACKET_BYTES = 8192
 WRITE_SHARE = 0.25  # of the link
-
-
-async def carry(
-    options: argparse.Namespace, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-) -> None:
-    """Copy one direction of a connection at the speed of the link, and with its delay."""
-    loop, free_s = asyncio.get_running_loop(), 0.0
-    with contextlib.closing(writer), contextlib.suppress(ConnectionError):
-        while data := await reader.read(PACKET_BYTES):
-            free_s = max(free_s, loop.time()) + len(data) * 8 / (options.mbit * 1e6)
-            loop.call_at(free_s + options.delay_ms / 1000, writer.write, data)
-            await asyncio.sleep(free_s - loop.time() - 0.05)  # early, so that the link never idles
-
-
-async def relay(
-    options: argparse.Namespace,
-    port: int,
-    reader: asyncio.StreamReader,
-    writer: asyncio.StreamWriter,
-) -> None:
-    """Connect a caller to a member's port."""
-    with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.CancelledError):
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
-        await asyncio.gather(carry(options, reader, far_writer), carry(options, far_reader, writer))
 
 
 def address(port: int) -> str:
@@ -87,7 +63,7 @@ async def measure(options: argparse.Namespace, folder: Path) -> bool:
     second, endpoint = first + 10, address(first + 2)
     async with contextlib.AsyncExitStack() as stack:
         for base in (first, second):
-            accept = partial(relay, options, base + 1)
+            accept = partial(relay, Link(options.mbit, options.delay_ms), base + 1)
             stack.callback((await asyncio.start_server(accept, "127.0.0.1", base + 3)).close)
         initial = f"n1={address(first + 3)}"
         stack.enter_context(member(folder / "n1", first, "--initial-cluster", initial))

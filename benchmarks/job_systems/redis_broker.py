@@ -36,7 +36,8 @@ def count_keys(client: Any, pattern: str, wanted: int) -> int:
 class RedisBroker:
     """One redis-server that syncs each write before it answers, or keeps nothing on disk."""
 
-    def __init__(self, *, is_durable: bool = False) -> None:
+    def __init__(self, *, is_durable: bool = False, port: int = PORT) -> None:
+        self._port = port
         self._append_only = "yes" if is_durable else "no"
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -56,13 +57,13 @@ class RedisBroker:
 
         self._process = subprocess.Popen(
             [
-                *("redis-server", "--port", str(PORT), "--bind", "127.0.0.1"),
+                *("redis-server", "--port", str(self._port), "--bind", "127.0.0.1"),
                 *("--save", "", "--dir", str(folder)),
                 *("--appendonly", self._append_only, "--appendfsync", "always"),
             ],
             stdout=subprocess.DEVNULL,
         )
-        client = redis.Redis.from_url(URL)
+        client = redis.Redis("127.0.0.1", self._port)
         end_s = time.monotonic() + PATIENCE_S
         while True:
             try:

@@ -111,6 +111,15 @@ RUNS = (
     Run("ended_jobs --random 10000", "10,000 keys: # bytes each in memory, # on disk"),
     Run("etcd_clients watches --scale 0.002", "10 watches .*: 0 lost, # s", needs=ETCD),
     Run(
+        "fleet queues-1 --seconds 0.2",
+        "queues-1 dramatiq # ms # ms # ms # ms # # #% # coord: CPU time of a job beside Celery",
+        needs=(*CELERY, "import dramatiq", "import redis", "redis-server"), judges_speed=True,
+    ),
+    Run(
+        "fleet members-3-delay --only other --other CHECKOUT --seconds 0.2",
+        "members-3-delay other # ms # ms # ms # ms # # #% #$",
+    ),
+    Run(
         "flows --rounds 10",
         "times a put #; #.* results in order #; True.* to a reader: s #",
         {"MANY": 10, "FUNCTIONS": 10, "SIGNALS": 3, "TURNS": 1, "FAN_OUTS": (6,), "SLEEP_S": 10},
@@ -182,6 +191,7 @@ NOT_RUN = {
 
 STARTED_BY = {
     "checkout_loads": "compare_checkouts",
+    "fleet_run": "fleet",
     "flows_dbos": "flows",
     "holder": "holder_faults",
     "recipe_load": "compare_recipes",
