@@ -297,8 +297,8 @@ class _Reader:
     async def _run_done(self, leaf: RunDone) -> LeafState:
         if self._run is None:
             return LeafState(0, 1, by="this pipeline has no due time")
-        history = RunHistory(self._client, self._places, self._run)
-        if (other := await history.of_same_day(leaf.schedule)) is None:
+        history = RunHistory(self._client, self._places, self._run, leaf.schedule)
+        if (other := await history.of_same_day()) is None:
             return LeafState(0, 1, by=f"it has no run for {self._run}")
         outcome = await history.outcome(other)
         title, state = history.title(other), str(outcome.state)
@@ -318,12 +318,12 @@ class _Reader:
             return None
         if is_pipeline_id(leaf.pipeline) or not (schedule := _outcome(newest).schedule):
             return None
-        history = RunHistory(self._client, self._places, self._run)
-        if (other := await history.within(schedule, leaf.within_ms)) is None:
+        history = RunHistory(self._client, self._places, self._run, schedule)
+        if (other := await history.within(leaf.within_ms)) is None:
             return LeafState(0, 1, by=f"it has no run for {self._run}")
         outcome = await history.outcome(other)
         holds = outcome.state == "done" if leaf.well else outcome.state != "running"
-        text = f"{history.title(other)}, {other.id}, is {outcome.state}"
+        text = f"{history.title(other)}, {other.job_id}, is {outcome.state}"
         return LeafState(int(holds), 1, outcome.ended_unix_ms if holds else 0, text)
 
     def _drained(self, leaf: Drained, counts: Sequence[int]) -> LeafState:

@@ -24,7 +24,7 @@ async def has_journals(site: Site, pipeline: str, stage: str) -> bool:
             return True
         if ending.state is not State.DONE:
             failed.append(JobId.parse(job))
-    return bool(await _awaiting_retry(site.client, site.places, failed))
+    return bool(await awaiting_retry(site.client, site.places, failed))
 
 
 async def forget_stopped(
@@ -37,7 +37,7 @@ async def forget_stopped(
     """
     parts = (key.rsplit(b"/", 2) for key in keys if key.startswith(places.groups))
     jobs = [JobId.parse(job.decode()) for _, kind, job in parts if kind == b"kept"]
-    found = await _awaiting_retry(client, places, jobs)
+    found = await awaiting_retry(client, places, jobs)
     for first in range(0, len(found), JOURNALS_AT_ONCE):
         some = found[first : first + JOURNALS_AT_ONCE]
         steps = [op for each in some for op in (*each.forgetting(), ops.delete(each.history))]
@@ -46,9 +46,10 @@ async def forget_stopped(
     return True
 
 
-async def _awaiting_retry(
+async def awaiting_retry(
     client: KeyStore, places: KeyLayout, jobs: Sequence[JobId]
 ) -> list[FlowKeys]:
+    """Return the keys of those jobs that have ended without success, and have kept a journal."""
     flows = [FlowKeys(places, job) for job in jobs]
     marks = await read_keys(client, [each.prefix + DEAD.encode() for each in flows])
     return [each for each, mark in zip(flows, marks, strict=True) if mark]

@@ -10,14 +10,11 @@ import logging
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from datetime import date, timedelta
 
-from attrs import evolve, frozen
-
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
-from coord.errors import Refused
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import Put, SortOrder, TxnOp
+from coord.protocol.requests import Put, SortOrder
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
@@ -33,7 +30,6 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
@@ -42,19 +38,14 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waits import time_limit
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
-from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
-from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.journals import has_journals
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.results import Failure
+from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import (
-    Leftovers,
     RetryRequest,
     StageRetry,
-    plan_retry,
-    retried,
 )
 from coord.workers.pipelines.retry_plan import later_than as later_than
 from coord.workers.pipelines.retry_plan import taken_up as taken_up
@@ -64,8 +55,6 @@ from coord.workers.pipelines.run import (
     StageState,
     decode_pipeline,
     decode_run,
-    encode,
-    encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import cancel_steps
@@ -74,17 +63,6 @@ from coord.workers.pipelines.unique_keys import stages_holding_keys
 LIST_PIPELINES = 100
 
 log = logging.getLogger("coord.workers")
-
-
-@frozen
-class _Retry:
-    """An ended run with its key, the run after a retry, and the definition if that is new."""
-
-    ended: KeyValue
-    run: Run
-    after: Run
-    plan: tuple[StageRetry, ...]
-    spec: Pipeline | None = None
 
 
 class PipelineStore:
@@ -359,49 +337,13 @@ class PipelineStore:
 
     async def _prepare_retry(
         self, pipeline: str, request: RetryRequest, definition: Pipeline | None
-    ) -> _Retry:
-        live, ended = await self._read_run(pipeline)
-        if live is not None:
-            raise PipelineRuns
-        run = None if ended is None else decode_run(ended.value)
-        if ended is None or run is None:
-            raise UnknownPipeline(f"no pipeline {pipeline!r}")
-        spec = await self.spec(pipeline)
-        if definition is not None:
-            stored, spec = spec, await self._as_started(definition, run)
-            request = evolve(request, corrected=corrected_stages(stored, spec, run, self._codecs))
-        counts = {
-            name: await explanation.count_stage(self.site, pipeline, name, brief=True)
-            for name in run.stages
-        }
-        left = Leftovers(
-            {name: each.done for name, each in counts.items()},
-            {name: each.failures for name, each in counts.items()},
+    ) -> PreparedRetry:
+        hook = self._before_start
+        if definition is not None and hook is not None:
+            definition = hook(definition)
+        return await prepare_retry(
+            self.site, _checked(pipeline), request, definition, self._codecs, hooked=bool(hook)
         )
-        plan = plan_retry(spec, run, request, left)
-        redone = (each.stage for each in plan if each.action == "redo")
-        durable = [name for name in redone if await has_journals(self.site, pipeline, name)]
-        plan = plan_retry(spec, run, request, evolve(left, durable=durable))
-        after = retried(spec, run, plan, self.site.timer.now_unix_ms())
-        if definition is None:
-            return _Retry(ended, run, after, plan)
-        after = with_new_jobs(after, spec, hooked=self._before_start is not None)
-        return _Retry(ended, run, after, plan, spec)
-
-    async def _as_started(self, definition: Pipeline, run: Run) -> Pipeline:
-        """Return a definition as it would have been stored for a run."""
-        if self._before_start is not None:
-            definition = self._before_start(definition)
-        check(definition)
-        await start.check_gates(self.site.client, self.site.places, definition)
-        await self.site.features.require(Feature.REPAIRS, "a retry with another definition")
-        if run.info is not None:
-            return start.fix_times(definition, run.info.due_unix_ms, run.info.zone)
-        if definition.has_run_times:
-            raise Refused(
-                "the definition waits for a RunTime or RunDone, and this run has no due time"
-            )
-        return definition
 
     async def _warn_of_unique_keys(self, pipeline: str, ended: KeyValue, after: Run) -> None:
         """The keys are not freed, because a window promises at most one job within it."""
@@ -416,21 +358,11 @@ class PipelineStore:
                 stage,
             )
 
-    async def _reopen(self, pipeline: str, retry: _Retry, *, overlap: bool) -> bool:
+    async def _reopen(self, pipeline: str, retry: PreparedRetry, *, overlap: bool) -> bool:
         """Make an ended pipeline live again; return False if it has changed since it was read."""
-        ended, run, after = retry.ended, retry.run, retry.after
-        places, standing = self.places, self.places.space.standing(run.schedule)
-        guards = [ops.modified(ended.key, "==", ended.mod_revision)]
-        steps: list[TxnOp] = [
-            ops.delete(ended.key),
-            # In the same transaction, or the steward would delete it while it runs.
-            ops.delete(places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)),
-            ops.delete(places.failed_of(run.info) + pipeline.encode()),
-            ops.put(places.run(pipeline), encode_run(after)),
-            *record_outcome(places.space, run.info, pipeline, None),
-        ]
-        if retry.spec is not None:
-            steps.append(ops.put(places.spec(pipeline), encode(retry.spec)))
+        ended, run, move = retry.ended, retry.run, retry.reopening(self.places)
+        standing, guards = self.places.space.standing(run.schedule), list(move.compare)
+        steps = [*move.ops, *record_outcome(self.places.space, run.info, pipeline, None)]
         if run.schedule and not run.may_overlap:
             steps.append(ops.put(standing + pipeline.encode()))
             guards += [] if overlap else [ops.missing(standing, prefix=True)]

@@ -23,12 +23,16 @@ from coord.client.tasks import first_of
 from coord.errors import Misuse, Refused
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
+from coord.workers.errors import NothingToRetry, PipelineRuns
 from coord.workers.jobs.cancellation import WAITING, cancelled, undoing
+from coord.workers.jobs.events import emit
 from coord.workers.jobs.features import Feature, all_know
+from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
 from coord.workers.jobs.site import Site
@@ -36,18 +40,22 @@ from coord.workers.jobs.states import State as JobState
 from coord.workers.jobs.transitions import Move, ask_to_end
 from coord.workers.pipelines.cancellation import replacing
 from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
+from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     active_job,
     read_schedules,
+    refusal_event,
     skip_events,
     take,
 )
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
-from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, encode
+from coord.workers.schedules.repairs import continuing
+from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
+from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, make_moves
 
 AGAIN_MS = 100  # after a refused step, usually because of a concurrent edit
@@ -180,12 +188,13 @@ class _Scheduler:
         standing, state = known.standing, known.state
         if standing is None or state is None or not is_pipeline_id(standing):
             return known
-        if state.is_backfilling or known.schedule.overlap not in (Overlap.SKIP, Overlap.QUEUE):
+        if state.is_held_by_the_past or known.schedule.overlap not in (Overlap.SKIP, Overlap.QUEUE):
             return known
         kv = only(await self._term.client.get(PipelineKeys(self._term.places).run(standing)))
-        if kv is None or (run := decode_run(kv.value)) is None or not run.retries:
+        if kv is None or (run := decode_run(kv.value)) is None or not (run.retries and run.info):
             return known
-        return evolve(known, state=msgspec.structs.replace(state, is_backfilling=True))
+        holder = Interval(run.info.due_unix_ms, Cause.RUN, 0, run.info.previous_unix_ms)
+        return evolve(known, state=msgspec.structs.replace(state, holder=holder))
 
     async def _all_upgraded(self) -> bool:
         if not self._is_upgraded:
@@ -198,8 +207,7 @@ class _Scheduler:
         now = self._timer.now_unix_ms()
         state = known.state or ScheduleState(settled_unix_ms=now)
         standing = None if known.schedule.overlap is Overlap.ALLOW else known.standing
-        is_behind = state.is_backfilling or state.delayed_unix_ms > 0
-        may_owe = is_behind and await self._all_upgraded()
+        may_owe = state.holder is not None and await self._all_upgraded()
         made = plan(
             known.schedule,
             state,
@@ -213,15 +221,17 @@ class _Scheduler:
             if known.state is not None:
                 return None
             made = Plan(state, backfill=known.backfill)
+        made, retries, refusals = await self._with_retries(known.schedule, made, now)
         try:
-            move, state = take(self._places, known, made, now)
+            move, state = take(self._places, known, made, now, retries)
         except Misuse as error:
             log.error("cannot be enqueued", schedule=known.schedule.name, error=str(error))
             # Settled as missed, or the schedule would fail at the same due time for ever.
             missed = made.state.missed + len(made.fires)
             made = Plan(msgspec.structs.replace(made.state, missed=missed), backfill=made.backfill)
             move, state = take(self._places, known, made, now)
-        if (events := skip_events(self._places, known, state, now)) and await self._all_upgraded():
+        events = [*skip_events(self._places, known, state, now), *refusals]
+        if events and await self._all_upgraded():
             move = Move(move.compare, (*move.ops, *events))
         if made.cancel:
             assert standing is not None
@@ -234,6 +244,31 @@ class _Scheduler:
                 hard=known.schedule.hard_cancel,
             )
         return evolve(known, state=state), move
+
+    async def _with_retries(
+        self, schedule: Schedule, made: Plan, now_unix_ms: int
+    ) -> tuple[Plan, list[PreparedRetry], list[TxnOp]]:
+        """Plan the retries of the failed runs that a step continues.
+
+        An interval whose run can no longer be continued is left out, and stays a hole.
+
+        Returns:
+            The step without those, the retries, and the operations that tell of those.
+        """
+        fires, retries, events = [], [], list[TxnOp]()
+        for fire in made.fires:
+            try:
+                if fire.continues:
+                    site = Site(self._term.client, self._term.places, self._timer, self._leases)
+                    retries.append(await continuing(site, schedule, fire.continues))
+                fires.append(fire)
+            except (PipelineRuns, NothingToRetry):
+                log.info("repaired meanwhile", schedule=schedule.name, pipeline=fire.continues)
+            except (Refused, Misuse) as error:
+                log.warning("cannot be continued", pipeline=fire.continues, error=str(error))
+                event = refusal_event(schedule, fire, str(error), now_unix_ms)
+                events.append(emit(self._term.places, event))
+        return evolve(made, fires=tuple(fires)), retries, events
 
     async def _make(self, moves: Sequence[Move]) -> list[bool]:
         try:
@@ -255,8 +290,8 @@ class _Scheduler:
         elif known.backfill is not None:
             self._check_now(name)
         else:
-            self._cache.remember(evolve(known, state_value=encode(state)))
-            if state.buffered_unix_ms:  # its turn may have come while the step was under way
+            self._cache.remember(evolve(known, state_value=encode_state(state)))
+            if state.owed:  # its turn may have come while the step was under way
                 self._check_now(name)
             self._plan_next_check(known.schedule, state)
 
@@ -430,7 +465,7 @@ class ScheduleCache:
         known = self._known.get(name)
         if known is None or known.state is None:
             return name in self._queues
-        is_behind = known.state.is_backfilling or known.state.buffered_unix_ms > 0
+        is_behind = known.state.is_held_by_the_past or bool(known.state.owed)
         return name in self._waiting or known.backfill is not None or is_behind
 
     def _stands(self, kv: KeyValue) -> None:

@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable, Sequence
 
 import msgspec
-from attrs import evolve, field, frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
@@ -41,10 +41,10 @@ from coord.workers.schedules.schedule import (
     Edit,
     Overlap,
     Schedule,
-    ScheduleState,
     decode,
     encode,
 )
+from coord.workers.schedules.stored_form import decode_state, encode_state
 from coord.workers.schedules.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
@@ -78,7 +78,6 @@ class EditContext:
     places: ScheduleKeys
     timer: Timer
     codecs: Codecs | None = None
-    warned: set[str] = field(factory=set, eq=False)  # so that a plan and its start warn once
 
     async def edit(
         self, name: str, signed: EditAuthor, change: Change, revision: int | None = None
@@ -203,7 +202,7 @@ class EditContext:
                 edited_user=signed.user,
             )
             check_schedule(new)
-        before = decode(kept.value, ScheduleState) if kept else None
+        before = decode_state(kept.value, old.rule if old else None) if kept else None
         state = after_edit(old, before, new, now)
         edit = Edit(
             what=signed.what,
@@ -216,7 +215,7 @@ class EditContext:
         )
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),
-            ops.put(places.state(name), encode(state)),
+            ops.put(places.state(name), encode_state(state)),
         ]
         if old and before and (event := edit_skip_event(old, before, state, now)):
             steps += await self._emitting(event)

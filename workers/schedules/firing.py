@@ -5,7 +5,7 @@ they were read. Decisions from outdated data, such as those of a replaced stewar
 sent twice, thus change nothing.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 
 import msgspec
@@ -20,29 +20,35 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.headers import SCHEDULE_RULE
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.intervals import Interval, started_id
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo, local_time, run_headers
 from coord.workers.jobs.transitions import Move, enqueue, queue_limit
-from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
+from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.start import first_run, fix_times, start_steps
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys, unique_of
 from coord.workers.schedules.owed import is_owed, owed_dues
-from coord.workers.schedules.plan import Fire, Plan, new_deadlines
+from coord.workers.schedules.plan import Plan, new_deadlines
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
     Cause,
-    Firing,
     Overlap,
     Schedule,
     ScheduleState,
     StartedId,
-    decode,
     encode,
     rule_header,
+)
+from coord.workers.schedules.stored_form import (
+    decode_backfill,
+    decode_state,
+    encode_backfill,
+    encode_state,
 )
 from coord.workers.schedules.times import interval_start, iso, next_due, previous_due
 
@@ -129,15 +135,6 @@ async def read_schedule(
             return found[name]
 
 
-def started_id(text: str) -> StartedId:
-    """Return the id of what a schedule has started.
-
-    Raises:
-        Misuse: the text is the id of neither a job nor a pipeline.
-    """
-    return text if is_pipeline_id(text) else JobId.parse(text)
-
-
 def active_job(places: ScheduleKeys, name: str, kv: KeyValue) -> StartedId | None:
     """Return the job or pipeline in a key under `places.standing(name)`."""
     try:
@@ -163,10 +160,10 @@ def _known(
     return ScheduleSnapshot(
         schedule=schedule,
         revision=spec.mod_revision,
-        state=None if state is None else decode(state.value, ScheduleState),
+        state=None if state is None else decode_state(state.value, schedule.rule),
         state_value=None if state is None else state.value,
         standing=None if standing is None else active_job(places, name, standing),
-        backfill=None if backfill is None else decode(backfill.value, Backfill),
+        backfill=None if backfill is None else decode_backfill(backfill.value),
         backfill_revision=0 if backfill is None else backfill.mod_revision,
     )
 
@@ -175,11 +172,16 @@ def _known(
 
 
 def take(
-    places: ScheduleKeys, known: ScheduleSnapshot, plan: Plan, now_unix_ms: int
+    places: ScheduleKeys,
+    known: ScheduleSnapshot,
+    plan: Plan,
+    now_unix_ms: int,
+    retries: Sequence[PreparedRetry] = (),
 ) -> tuple[Move, ScheduleState]:
     """Return the transaction that carries out a step, and the state afterwards.
 
-    It fails if any of the data has changed; then read it again.
+    It fails if any of the data has changed; then read it again. `retries` are those of the
+    pipelines that its intervals continue.
 
     Raises:
         Misuse: the job of the schedule cannot be enqueued.
@@ -192,20 +194,20 @@ def take(
         # The backfill has its own progress, which must advance together with its jobs.
         compare.append(ops.modified(key, "==", known.backfill_revision))
         left = plan.backfill
-        steps.append(ops.delete(key) if left is None else ops.put(key, encode(left)))
+        steps.append(ops.delete(key) if left is None else ops.put(key, encode_backfill(left)))
     elif known.standing is not None and schedule.overlap is not Overlap.ALLOW:
         # The cache may be behind, and a due time must not give way to a job that has ended.
         compare.append(_stands(places, schedule, known.standing))
     for each in new_deadlines(schedule, known.state or plan.state, plan.state):
         key = places.deadline(schedule.name, each.kind, each.due_unix_ms, each.at_unix_ms)
         steps.append(ops.put(key, encode(each)))
-    state = plan.state
+    state, retry_of = plan.state, {each.pipeline: each for each in retries}
     for fire in plan.fires:
-        move, state = _fire(places, known, state, fire, now_unix_ms)
+        move, state = _fire(places, known, state, fire, now_unix_ms, retry_of.get(fire.continues))
         compare += (each for each in move.compare if each not in compare)
         steps += move.ops
     steps += _trim_history(places, schedule, state) if plan.fires else []
-    steps.append(ops.put(places.state(schedule.name), encode(state)))
+    steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return Move(tuple(compare), tuple(steps)), state
 
 
@@ -252,38 +254,49 @@ def edit_skip_event(
     )
 
 
+def refusal_event(schedule: Schedule, fire: Interval, why: str, now_unix_ms: int) -> LifecycleEvent:
+    """Return the event for an interval of a backfill whose failed run cannot be continued."""
+    return LifecycleEvent(
+        EventType.SCHEDULE_SKIPPED,
+        schedule.name,
+        subject=fire.continues,
+        unix_ms=now_unix_ms,
+        cause=f"due times: 1 left out by a backfill, as its run cannot be continued: {why}",
+        schedule=schedule.name,
+        due=local_time(fire.due_unix_ms, schedule.rule.zone),
+    )
+
+
 def run_now(
     places: ScheduleKeys,
     known: ScheduleSnapshot,
+    fire: Interval,
     now_unix_ms: int,
     *,
     overlap: bool,
-    interval: tuple[int, int] | None = None,
-    params: Mapping[str, object] | None = None,
+    retry: PreparedRetry | None = None,
 ) -> Move:
-    """Return the transaction that enqueues the job now, regardless of the rule.
+    """Return the transaction that starts the run of an interval now, regardless of the rule.
 
     Its first operation is the put of the job, or of the pipeline.
 
     Args:
         places: the keys of schedules.
         known: the schedule.
+        fire: the interval.
         now_unix_ms: the current time.
-        overlap: whether to enqueue it even if the previous job has not ended; otherwise, the
+        overlap: whether to start it even if the previous job has not ended; otherwise, the
             transaction then fails.
-        interval: the previous due time and the one that it runs for, in Unix ms; None for now.
-        params: parameters that override those of the schedule.
+        retry: that of the pipeline which the interval continues.
     """
     assert known.state is not None
-    previous, due = interval or (None, now_unix_ms)
-    fire = Fire(due, Cause.RUN, params or {}, previous_unix_ms=previous)
-    move, state = _fire(places, known, known.state, fire, now_unix_ms, overlap=overlap)
+    move, state = _fire(places, known, known.state, fire, now_unix_ms, retry, overlap=overlap)
     return Move(
         (*unchanged(places, known), *move.compare),
         (
             *move.ops,
             *_trim_history(places, known.schedule, state),
-            ops.put(places.state(known.schedule.name), encode(state)),
+            ops.put(places.state(known.schedule.name), encode_state(state)),
         ),
     )
 
@@ -298,7 +311,7 @@ def unchanged(places: ScheduleKeys, known: ScheduleSnapshot) -> Iterable[Compare
     )
 
 
-def job_of(known: ScheduleSnapshot, fire: Fire, now_unix_ms: int, *, overlap: bool) -> Job:
+def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap: bool) -> Job:
     """Return the job to enqueue for a due time."""
     schedule = known.schedule
     job = schedule.job
@@ -318,45 +331,33 @@ def job_of(known: ScheduleSnapshot, fire: Fire, now_unix_ms: int, *, overlap: bo
     )
 
 
-def _tags(schedule: Schedule, fire: Fire) -> tuple[str, ...]:
+def _tags(schedule: Schedule, fire: Interval) -> tuple[str, ...]:
     return f"schedule:{schedule.name}", f"due:{iso(fire.due_unix_ms)}"
 
 
-def _run_info(schedule: Schedule, state: ScheduleState, fire: Fire) -> RunInfo:
-    rule = fire.rule or schedule.rule
-    previous = fire.previous_unix_ms
-    if fire.cause in (Cause.DUE, Cause.BUFFERED):
-        previous = dict(state.interval_starts).get(fire.due_unix_ms)
+def _run_info(known: ScheduleSnapshot, number: int, fire: Interval) -> RunInfo:
+    schedule, backfill = known.schedule, known.backfill if fire.cause is Cause.BACKFILL else None
+    rule = (backfill and backfill.rule) or schedule.rule
     return RunInfo(
         due_unix_ms=fire.due_unix_ms,
-        previous_unix_ms=previous or interval_start(rule, fire.due_unix_ms),
+        previous_unix_ms=fire.previous_unix_ms or interval_start(rule, fire.due_unix_ms),
         zone=rule.zone,
-        params={**schedule.params, **fire.params},
+        params=schedule.params | (fire.params or {}),
         schedule=schedule.name,
-        number=state.firings + 1,
+        number=number,
         cause=fire.cause.value,
     )
 
 
-def _is_for_now(fire: Fire) -> bool:
-    return fire.cause is Cause.RUN and fire.previous_unix_ms is None
-
-
 def _start(
-    places: ScheduleKeys,
-    schedule: Schedule,
-    fire: Fire,
-    info: RunInfo,
-    now_unix_ms: int,
-    *,
-    overlap: bool,
+    places: ScheduleKeys, schedule: Schedule, fire: Interval, info: RunInfo, now_unix_ms: int
 ) -> Move:
-    """Return the move that starts a schedule's pipeline, which holds the unique key like a job."""
+    """Return the move that starts a schedule's pipeline."""
     pipeline = schedule.pipeline
     assert pipeline is not None
     if pipeline.has_run_times:
         # From a due time of the rule: a run requested at noon must not wait for tomorrow's 06:00.
-        last_due = previous_due(schedule.rule, fire.due_unix_ms + 1) if _is_for_now(fire) else None
+        last_due = previous_due(schedule.rule, fire.due_unix_ms + 1) if fire.is_for_now else None
         pipeline = fix_times(pipeline, last_due or fire.due_unix_ms, info.zone)
     run = msgspec.structs.replace(
         first_run(pipeline, now_unix_ms),
@@ -365,57 +366,73 @@ def _start(
         info=info,
         may_overlap=schedule.overlap is Overlap.ALLOW,
     )
-    steps = start_steps(PipelineKeys(places.space), encode_pipeline(pipeline), run)
-    if overlap:
-        return Move((), tuple(steps))
-    standing = places.standing(schedule.name)
-    return Move(
-        (ops.missing(standing, prefix=True),), (*steps, ops.put(standing, same_sequence=True))
-    )
+    return Move((), tuple(start_steps(PipelineKeys(places.space), encode_pipeline(pipeline), run)))
+
+
+def _continue(places: ScheduleKeys, retry: PreparedRetry, info: RunInfo) -> Move:
+    """Return the move that continues a failed pipeline as a further run in the history."""
+    had = retry.after.info or info
+    info = msgspec.structs.replace(had, number=info.number, cause=info.cause)
+    after = msgspec.structs.replace(retry.after, info=info)
+    return evolve(retry, after=after).reopening(PipelineKeys(places.space))
+
+
+def _put_for(fire: Interval, prefix: bytes, value: bytes = b"") -> TxnOp:
+    """Return the put of a key that ends with the id of the job or pipeline of a run."""
+    return ops.put(prefix + fire.continues.encode(), value, same_sequence=not fire.continues)
 
 
 def _fire(
     places: ScheduleKeys,
     known: ScheduleSnapshot,
     state: ScheduleState,
-    fire: Fire,
+    fire: Interval,
     now_unix_ms: int,
+    retry: PreparedRetry | None,
     *,
     overlap: bool = False,
 ) -> tuple[Move, ScheduleState]:
     """Return the move for one due time, and the state afterwards."""
-    schedule = known.schedule
+    schedule, standing = known.schedule, places.standing(known.schedule.name)
     is_backfill = fire.cause is Cause.BACKFILL
     if is_backfill:
         overlap = known.backfill is None or not known.backfill.max_running
     elif schedule.overlap is Overlap.ALLOW:
         overlap = True
-    info = _run_info(schedule, state, fire)
+    info, stem = _run_info(known, state.firings + 1, fire), b""
     if schedule.pipeline is None:
         job = job_of(known, fire, now_unix_ms, overlap=overlap)
         job = msgspec.structs.replace(job, headers=job.headers | run_headers(info))
-        enqueued = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
+        move = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
         stem = f"{schedule.queue}:{9 - schedule.priority}".encode()
+    elif retry is None:
+        move = _start(places, schedule, fire, info, now_unix_ms)
     else:
-        enqueued, stem = _start(places, schedule, fire, info, now_unix_ms, overlap=overlap), b""
-    previous = None if _is_for_now(fire) else info.previous_unix_ms
-    is_requested = fire.cause in (Cause.RUN, Cause.BACKFILL)
-    params = dict(fire.params) if is_requested and (schedule.params or fire.params) else None
-    record = ops.put(
-        places.firing(schedule.name, info.number) + stem,
-        encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms, previous, params)),
-        same_sequence=True,
-    )
-    compare = enqueued.compare
+        move = _continue(places, retry, info)
+    compare, steps = move.compare, move.ops
+    if schedule.pipeline is not None and not overlap:  # it holds the unique key like a job
+        compare += (ops.missing(standing, prefix=True),)
+        steps += (_put_for(fire, standing),)
     if is_backfill and known.standing is not None:  # its runs share the unique key
-        compare = tuple(each for each in compare if each.key != places.standing(schedule.name))
+        compare = tuple(each for each in compare if each.key != standing)
+    has_params = fire.is_requested and (schedule.params or fire.params)
+    params = (fire.params or {}) if has_params else None
+    record = msgspec.structs.replace(fire, fired_unix_ms=now_unix_ms, params=params)
+    steps += (_put_for(fire, places.firing(schedule.name, info.number) + stem, encode(record)),)
     after = msgspec.structs.replace(
         state,
         firings=info.number,
         backfilled=state.backfilled + is_backfill,
-        is_backfilling=state.is_backfilling if overlap else is_requested and not _is_for_now(fire),
+        holder=state.holder if overlap else _holder(state, record),
     )
-    return Move(compare, (*enqueued.ops, record)), after
+    return Move(compare, steps), after
+
+
+def _holder(state: ScheduleState, started: Interval) -> Interval | None:
+    """Return the interval of a run that takes the unique key, if due times are to wait for it."""
+    is_delayed = started.cause is Cause.BUFFERED and state.holder is not None
+    is_awaited = started.is_for_the_past or is_delayed
+    return msgspec.structs.replace(started, params=None) if is_awaited else None
 
 
 def _trim_history(places: ScheduleKeys, schedule: Schedule, state: ScheduleState) -> list[TxnOp]:

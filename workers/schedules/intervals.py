@@ -1,7 +1,6 @@
-"""One record for each interval of a schedule: its parameters, and what has come of it.
+"""Lists the intervals of a schedule, each with what its stored record and its outcome say.
 
-Backfills of failed or missing due times, runs for a past day and the list of holes all read these
-records. An interval that has had a run is stored with that run; the others follow from the rules.
+An interval that is neither owed nor has had a run has no record; it follows from the rules.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,12 +9,13 @@ from typing import Any, Literal, TypeAlias
 
 from attrs import frozen
 
+from coord.workers.jobs.intervals import Fired, last_runs
 from coord.workers.jobs.run_info import RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.schedules.firing import ScheduleSnapshot
-from coord.workers.schedules.owed import is_owed
-from coord.workers.schedules.runs import Fired, read_runs
-from coord.workers.schedules.schedule import Cause, Overlap, StartedId
+from coord.workers.schedules.owed import is_owed, owed_by
+from coord.workers.schedules.runs import read_runs
+from coord.workers.schedules.schedule import Overlap, StartedId
 
 IntervalState: TypeAlias = RunStatus | Literal["owed", "missing"]
 FAILED = frozenset({"failed", "cancelled", "expired"})
@@ -27,8 +27,9 @@ class IntervalRecord:
 
     Attributes:
         start_unix_ms, due_unix_ms, zone: see `start` and `due`.
-        state: that of its last run. Without one, "owed" if the schedule will start it, "missing"
-            if not, and "unknown" if the history no longer tells.
+        state: "owed" if the schedule or its backfill will give it a first run, or one after a
+            failure. Otherwise that of its last run; without one, "missing", or "unknown" if the
+            history no longer tells.
         params: the parameters that were given for that run, in place of the schedule's. None if
             there may have been some, and version 0.4.0 has started it.
         id: the job or pipeline of that run; None if there is none.
@@ -66,17 +67,22 @@ async def read_intervals(
 
     `firings` must have been read after `known`, or a due time that fires in between seems missing.
     """
-    schedule, state = known.schedule, known.state
+    schedule, state, backfill = known.schedule, known.state, known.backfill
     assert state is not None
-    last = {each.firing.due_unix_ms: each for each in firings if each.firing.due_unix_ms in starts}
+    last = {due: each for due, each in last_runs(firings).items() if due in starts}
+    filling = owed_by(backfill, schedule.rule) if backfill and not backfill.paused else ()
+    coming = {each.due_unix_ms: each for each in filling}
     runs = {run.due_unix_ms: run for run in await read_runs(site, schedule, list(last.values()))}
     complete_unix_ms, zone = complete_since(firings), schedule.rule.zone
     will_decide = not schedule.paused or schedule.overlap is Overlap.QUEUE_ALL
 
     def record(due: int, start: int) -> IntervalRecord:
-        if run := runs.get(due):
+        run = runs.get(due)
+        if due in coming and (run is None or run.state in FAILED):
+            return IntervalRecord(start, due, zone, "owed", coming[due].params)
+        if run:
             params = last[due].firing.params
-            if params is None and not (schedule.params and run.cause in _ON_REQUEST):
+            if params is None and not (schedule.params and last[due].firing.is_requested):
                 params = {}
             return IntervalRecord(start, due, zone, run.state, params, run.id, run.error)
         if is_owed(state, due) or (will_decide and due > state.settled_unix_ms):
@@ -85,9 +91,6 @@ async def read_intervals(
         return IntervalRecord(start, due, zone, found, {})
 
     return [record(due, start) for due, start in starts.items()]
-
-
-_ON_REQUEST = (Cause.RUN, Cause.BACKFILL)
 
 
 def complete_since(firings: Sequence[Fired]) -> int:

@@ -3,7 +3,7 @@
 schedule/spec/NAME           its definition                              value: Schedule
 schedule/state/NAME          the state of its due times                  value: State
 schedule/history/NAME/SEQ    each edit, in order                         value: Edit
-schedule/fired/NAME/N/ID     its last jobs, N is their number            value: Firing
+schedule/fired/NAME/N/ID     its last jobs, N is their number            value: Interval
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline

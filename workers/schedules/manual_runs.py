@@ -36,17 +36,19 @@ from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.encoded import is_encoded
 from coord.workers.jobs.features import Feature
+from coord.workers.jobs.intervals import Fired, Interval
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.pipelines.journals import has_journals
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.edits import EditContext, read_history
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
 from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
-from coord.workers.schedules.runs import Fired, read_firings, read_runs
+from coord.workers.schedules.owed import requested
+from coord.workers.schedules.repairs import Repairs, continuing
+from coord.workers.schedules.runs import read_firings, read_runs
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
@@ -56,8 +58,8 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
     StartedId,
-    encode,
 )
+from coord.workers.schedules.stored_form import encode_backfill
 from coord.workers.schedules.timeline import Timeline
 from coord.workers.schedules.times import (
     dues,
@@ -71,7 +73,7 @@ from coord.workers.schedules.times import (
 Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
 
-_WARNED_RUNS_MAX = 20  # the newest failed runs, whose jobs are read to find recorded steps
+_RECORDS_BYTES_MAX = 512 * 1024  # of a backfill, which is written again at each of its steps
 
 log = logging.getLogger("coord.workers")
 
@@ -127,20 +129,6 @@ async def intervals(
     return await read_intervals(site_of(desk), known, firings, starts)
 
 
-def _failed_params(
-    schedule: Schedule, record: IntervalRecord, given: Mapping[str, object]
-) -> dict[str, object]:
-    """Return the parameters with which an interval has failed, as far as they still exist."""
-    if record.state not in FAILED:
-        return {}
-    if record.params is None and not given:
-        raise Refused(
-            f"the run of {iso(record.due_unix_ms, record.zone)} was requested under an older "
-            f"version, which kept no parameters: give those it had, of {', '.join(schedule.params)}"
-        )
-    return {name: value for name, value in (record.params or {}).items() if name in schedule.params}
-
-
 # --- one run --------------------------------------------------------------------------------------
 
 
@@ -152,25 +140,27 @@ async def run(
     due: Day | None = None,
     params: Mapping[str, object] | None = None,
     revision: int | None = None,
+    again: bool = False,
 ) -> StartedId:
     """Start one run of a schedule; see `ScheduleStore.run`."""
     prefix = desk.places.standing(name)
     for _ in range(TRIES_MAX):
         known, now = await known_schedule(desk, name, revision), desk.timer.now_unix_ms()
-        given, interval = _overrides(known.schedule, params or {}, desk.codecs), None
+        schedule, site = known.schedule, site_of(desk)
+        given, fire = _overrides(schedule, params or {}, desk.codecs), Interval(now, Cause.RUN)
         if due is not None:
-            interval = await _only_interval(desk, known.schedule, due, now)
-            record = await _record_of(desk, known, *interval)
-            given = _failed_params(known.schedule, record, given) | given
-        move = run_now(desk.places, known, now, overlap=overlap, interval=interval, params=given)
+            last = await _record_of(desk, known, *await _only_interval(desk, schedule, due, now))
+            repairs = Repairs(site, schedule, desk.codecs, given, again=again)
+            fire = await repairs.next_run(last, Cause.RUN)
+        fire = msgspec.structs.replace(fire, params=(fire.params or {}) | given)
+        retry = await continuing(site, schedule, fire.continues) if fire.continues else None
+        move = run_now(desk.places, known, fire, now, overlap=overlap, retry=retry)
         previous = ops.get(prefix, prefix=True, limit=1)
         reply = await desk.client.txn(move.compare, move.ops, [previous])
         answer = reply.replies[0]
         if isinstance(answer, PutReply):
             if due is None:
                 await _warn_if_no_repair(desk, known, now)
-            else:
-                await _warn_of_recorded_steps(desk, [record])
             made = answer.key.rpartition(b"/")[2].decode()
             return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
         assert isinstance(answer, RangeReply)
@@ -185,6 +175,7 @@ async def _record_of(
     desk: EditContext, known: ScheduleSnapshot, start_unix_ms: int, due_unix_ms: int
 ) -> IntervalRecord:
     firings = await read_firings(desk.client, desk.places, known.schedule.name)
+    known = evolve(known, backfill=None)  # its last run counts, even if another is to come
     return (await read_intervals(site_of(desk), known, firings, {due_unix_ms: start_unix_ms}))[0]
 
 
@@ -202,27 +193,6 @@ async def _warn_if_no_repair(desk: EditContext, known: ScheduleSnapshot, now_uni
                 schedule.name,
                 iso(due, schedule.rule.zone),
             )
-
-
-async def _warn_of_recorded_steps(desk: EditContext, records: Sequence[IntervalRecord]) -> None:
-    """Warn that a new run repeats the durable steps of a failed pipeline, as a retry does not."""
-    site = site_of(desk)
-    store = PipelineStore(site.client, site.places, site.timer)
-    failed = [it for it in records if it.state in FAILED and not isinstance(it.id, JobId | None)]
-    for record in failed[-_WARNED_RUNS_MAX:]:
-        if (pipeline := str(record.id)) in desk.warned:
-            return
-        with suppress(Unavailable, UnknownPipeline), if_permitted():
-            for stage in (await store.status(pipeline)).stages:
-                if await has_journals(site, pipeline, stage):
-                    desk.warned.clear()
-                    desk.warned.add(pipeline)
-                    log.warning(
-                        "a new run for %s repeats the steps that durable functions of stage %s "
-                        "have recorded; `coord pipeline retry %s` continues the failed run instead",
-                        *(iso(record.due_unix_ms, record.zone), stage, pipeline),
-                    )
-                    return
 
 
 def _span(day: Day, zone: str) -> tuple[int, int]:
@@ -294,6 +264,7 @@ class BackfillRequest:
     params: Mapping[str, object] = field(factory=dict)
     by: str = ""
     revision: int | None = None
+    again: bool = False
 
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
@@ -304,7 +275,7 @@ def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[i
 
 async def select_dues(
     desk: EditContext, known: ScheduleSnapshot, request: BackfillRequest
-) -> dict[int, IntervalRecord | None]:
+) -> dict[int, Interval | None]:
     """Return the due times that a backfill would run, oldest first.
 
     With `failed` or `missing`, each has its record; otherwise the rule alone decides.
@@ -328,9 +299,10 @@ async def select_dues(
             f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
             "times"
         )
-    chosen = [each for each in records if each.state in wanted]
-    await _warn_of_recorded_steps(desk, chosen)
-    return {each.due_unix_ms: each for each in chosen}
+    given = _overrides(known.schedule, request.params, desk.codecs)
+    repairs = Repairs(site_of(desk), known.schedule, desk.codecs, given, again=request.again)
+    chosen = (each for each in records if each.state in wanted)
+    return {each.due_unix_ms: await repairs.next_run(each, Cause.BACKFILL) for each in chosen}
 
 
 async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:
@@ -344,12 +316,17 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
         if not times:
             return []
-        if new.failed_params:
+        if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
+            raise _invalid(
+                f"{len(new.intervals)} due times have parameters or a run to continue, which is "
+                "too much for one backfill; ask for less at a time"
+            )
+        if any(each.params for each in new.intervals):
             what = "a backfill of runs that have failed with parameters of their own"
             await site_of(desk).features.require(Feature.REPAIRS, what)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
-        if (await desk.client.txn(guards, [ops.put(key, encode(new))])).succeeded:
+        if (await desk.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
             return list(times)
     raise Contended
 
@@ -357,7 +334,7 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
 def _new_backfill(
     schedule: Schedule,
     request: BackfillRequest,
-    times: Mapping[int, IntervalRecord | None],
+    times: Mapping[int, Interval | None],
     user: str,
     codecs: Codecs | None,
 ) -> Backfill:
@@ -365,11 +342,7 @@ def _new_backfill(
     if max_running is None:
         max_running = 0 if schedule.overlap is Overlap.ALLOW else 1
     check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
-    records = [each for each in times.values() if each is not None]
-    failed: dict[bytes, list[int]] = {}
-    for each in records:
-        if params := _failed_params(schedule, each, request.params):
-            failed.setdefault(msgspec.json.encode(params), []).append(each.due_unix_ms)
+    own = (it for due, it in times.items() if it and it != requested(schedule.rule, due))
     return Backfill(
         request.after_unix_ms,
         request.until_unix_ms,
@@ -380,12 +353,7 @@ def _new_backfill(
         max_running=max_running,
         params=_overrides(schedule, request.params, codecs),
         total=len(times),
-        interval_starts={
-            each.due_unix_ms: each.start_unix_ms
-            for each in records
-            if each.start_unix_ms not in (0, interval_start(schedule.rule, each.due_unix_ms))
-        },
-        failed_params=tuple((msgspec.json.decode(key), tuple(failed[key])) for key in failed),
+        intervals=tuple(own),
     )
 
 
@@ -413,7 +381,7 @@ async def set_backfill_paused(desk: EditContext, name: str, *, paused: bool) -> 
         known = await known_schedule(desk, name)
         if known.backfill is None:
             raise NoBackfill(name)
-        put = ops.put(key, encode(msgspec.structs.replace(known.backfill, paused=paused)))
+        put = ops.put(key, encode_backfill(msgspec.structs.replace(known.backfill, paused=paused)))
         reply = await desk.client.txn([ops.modified(key, "==", known.backfill_revision)], [put])
         if reply.succeeded:
             return reply.revision

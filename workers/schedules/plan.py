@@ -7,15 +7,25 @@ A backfill takes turns with the due times of the present. A run for the past cos
 they wait for it, and for the runs that it has delayed, until the schedule has caught up.
 """
 
-from collections.abc import Mapping
 from itertools import islice
 
 import msgspec
-from attrs import evolve, field, frozen
+from attrs import evolve, frozen
 
 from coord.errors import Refused
+from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.relative_time import resolve_relative
-from coord.workers.schedules.owed import SPANS_MAX, moved_up, with_owed, without_spans
+from coord.workers.schedules.owed import (
+    SPANS_MAX,
+    first_owed,
+    interval_of,
+    only_first,
+    owed_by,
+    owed_dues,
+    rest_of,
+    with_owed,
+    without_first,
+)
 from coord.workers.schedules.schedule import (
     Backfill,
     CatchUp,
@@ -40,30 +50,19 @@ AHEAD_MS_MAX = 600_000  # clocks differ by less; times settled further ahead cam
 
 
 @frozen
-class Fire:
-    """A run to start; `params`, `rule` and the start of its interval override the schedule's."""
-
-    due_unix_ms: int
-    cause: Cause
-    params: Mapping[str, object] = field(factory=dict)
-    rule: Rule | None = None
-    previous_unix_ms: int | None = None
-
-
-@frozen
 class Plan:
     """One step of a schedule.
 
     Attributes:
         state: the state afterwards.
-        fires: the jobs to enqueue.
+        fires: the intervals to start runs for.
         cancel: whether to cancel the previous job, which has not ended.
         backfill: the rest of the current backfill, None if it is done; unchanged if this step is
             not part of it.
     """
 
     state: ScheduleState
-    fires: tuple[Fire, ...] = ()
+    fires: tuple[Interval, ...] = ()
     cancel: bool = False
     backfill: Backfill | None = None
 
@@ -94,7 +93,7 @@ def plan(
         return regular
     fill = _fill(schedule, state, backfill, max(running, standing is not None))
     # A schedule that always has a due time waiting would never leave a gap for the backfill.
-    is_its_turn = fill is not None and state.buffered_unix_ms and not state.is_backfilling
+    is_its_turn = fill is not None and state.owed and not state.is_held_by_the_past
     return fill if regular is None or is_its_turn else evolve(regular, backfill=backfill)
 
 
@@ -108,15 +107,9 @@ def _regular(
 ) -> Plan | None:
     if schedule.paused:
         return None
-    if state.buffered_unix_ms and (standing is None or schedule.overlap is Overlap.ALLOW):
-        is_delayed = may_owe and (state.is_backfilling or state.delayed_unix_ms)
-        after = msgspec.structs.replace(
-            moved_up(state),
-            asked_to_end="",
-            skipped_in_a_row=0,
-            delayed_unix_ms=now_unix_ms if is_delayed else 0,
-        )
-        return Plan(after, (Fire(state.buffered_unix_ms, Cause.BUFFERED),))
+    if state.owed and (standing is None or schedule.overlap is Overlap.ALLOW):
+        after = msgspec.structs.replace(without_first(state), asked_to_end="", skipped_in_a_row=0)
+        return Plan(after, (state.owed[0].first,))
     sound = _put_right(state, now_unix_ms)
     if schedule.overlap is Overlap.QUEUE_ALL:
         decided = _owe_all(schedule, sound, standing, now_unix_ms)
@@ -124,12 +117,12 @@ def _regular(
         decided = _decide(schedule, sound, standing, now_unix_ms, may_owe=may_owe)
     after = decided.state
     # A pipeline is asked again at each due time, as its clean-up may be waiting for ever.
-    is_asked_again = bool(schedule.pipeline) and after.buffered_unix_ms != state.buffered_unix_ms
+    is_asked_again = bool(schedule.pipeline) and first_owed(after) != first_owed(state)
     cancel = (
         standing is not None
-        and not state.is_backfilling
+        and not state.is_held_by_the_past
         and schedule.overlap is Overlap.CANCEL_OLD
-        and after.buffered_unix_ms > 0
+        and bool(after.owed)
         and (after.asked_to_end != str(standing) or is_asked_again)
     )
     if cancel:
@@ -191,18 +184,17 @@ def after_edit(
     state = msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
     if old is None or new is None or old.rule == new.rule:
         return state
-    has_intervals = state.firings or state.buffered_unix_ms or old.overlap is Overlap.QUEUE_ALL
+    has_intervals = state.firings or state.owed or old.overlap is Overlap.QUEUE_ALL
     return _join_intervals(state, old.rule, new.rule) if has_intervals else state
 
 
 def _without_unwanted(state: ScheduleState, new: Schedule | None) -> ScheduleState:
     """Skip the waiting due times that an edited schedule has no place for."""
     if new is None or new.overlap is Overlap.CANCEL_OLD:
-        state = without_spans(state)
-    is_behind = state.is_backfilling or state.delayed_unix_ms or state.owed
-    if state.buffered_unix_ms and (new is None or (new.overlap is Overlap.SKIP and not is_behind)):
-        state = _skip(state, state.buffered_unix_ms)
-        return msgspec.structs.replace(state, buffered_unix_ms=0, asked_to_end="")
+        state = only_first(state)
+    may_wait = state.holder or len(list(islice(owed_dues(state), 2))) > 1
+    if state.owed and (new is None or (new.overlap is Overlap.SKIP and not may_wait)):
+        return msgspec.structs.replace(_skip(state, first_owed(state)), owed=(), asked_to_end="")
     return state
 
 
@@ -223,21 +215,19 @@ def _owe_all(
     if not times:
         return Plan(state)
     if standing is None:
-        after = msgspec.structs.replace(state, settled_unix_ms=times[0], delayed_unix_ms=0)
-        return Plan(after, (Fire(times[0], Cause.DUE),))
+        after = msgspec.structs.replace(state, settled_unix_ms=times[0])
+        return Plan(after, (interval_of(state, schedule.rule, times[0], Cause.DUE),))
     return Plan(_owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms)))
 
 
 def _join_intervals(state: ScheduleState, old: Rule, new: Rule) -> ScheduleState:
     """Let the first interval of a new rule begin where the last one of the old rule ends."""
-    settled, known, starts = state.settled_unix_ms, dict(state.interval_starts), {}
-    if waiting := state.buffered_unix_ms:
-        starts[waiting] = known.get(waiting) or interval_start(old, waiting)
-    # If the old rule was never due, the end is still that of the rule before it.
-    end = known.get(next_due(old, settled) or 0) or previous_due(old, settled + 1)
-    if end and (first := next_due(new, settled)):
-        starts[first] = end
-    return msgspec.structs.replace(state, interval_starts=tuple(starts.items()))
+    settled, coming = state.settled_unix_ms, state.coming
+    end, first = previous_due(old, settled + 1), next_due(new, settled)
+    if coming is not None and coming.due_unix_ms == next_due(old, settled):
+        end = coming.previous_unix_ms  # the old rule was never due: that of the rule before it
+    coming = Interval(first, Cause.DUE, previous_unix_ms=end) if end and first else None
+    return msgspec.structs.replace(state, coming=coming)
 
 
 def new_deadlines(
@@ -263,25 +253,12 @@ def _fill(
     schedule: Schedule, state: ScheduleState, backfill: Backfill, running: int
 ) -> Plan | None:
     """Return the next step of a backfill; None if it has to wait."""
-    rule, only = backfill.rule or schedule.rule, backfill.only
-    times = dues(rule, backfill.after_unix_ms, backfill.until_unix_ms) if only is None else only
     room = _room(schedule, state, backfill, running)
-    some = tuple(islice(times, max(room, 1)))
+    some = tuple(islice(owed_by(backfill, schedule.rule), max(room, 1)))
     if not some:
-        return None if backfill.max_running and running and state.is_backfilling else Plan(state)
-    if not room:
-        return None
-    left = msgspec.structs.replace(
-        backfill,
-        after_unix_ms=some[-1],
-        only=None if only is None else only[len(some) :],
-        started=backfill.started + len(some),
-    )
-    starts = backfill.interval_starts
-    fires = tuple(
-        Fire(due, Cause.BACKFILL, backfill.params_of(due), rule, starts.get(due)) for due in some
-    )
-    return Plan(state, fires, backfill=left)
+        is_running = backfill.max_running and running and state.is_held_by_the_past
+        return None if is_running else Plan(state)
+    return Plan(state, some, backfill=rest_of(backfill, some)) if room else None
 
 
 def _room(schedule: Schedule, state: ScheduleState, backfill: Backfill, running: int) -> int:
@@ -290,8 +267,8 @@ def _room(schedule: Schedule, state: ScheduleState, backfill: Backfill, running:
         return 0
     if not backfill.max_running:
         return DUES_MAX
-    is_due_waiting = state.buffered_unix_ms and not schedule.paused
-    if running and (is_due_waiting or not state.is_backfilling):
+    is_due_waiting = state.owed and not schedule.paused
+    if running and (is_due_waiting or not state.is_held_by_the_past):
         return 0
     return min(max(backfill.max_running - running, 0), DUES_MAX)
 
@@ -321,43 +298,48 @@ def _decide(
         )
         # If there may be more due times than were read, the last of these may not be the latest.
         times = times[-1:] if len(times) < DUES_MAX else []
-    fires: list[Fire] = []
+    fires: list[Interval] = []
     occupied = standing is not None
     overlap = schedule.overlap
-    if overlap is Overlap.SKIP and occupied and state.is_backfilling:
+    if overlap is Overlap.SKIP and occupied and state.is_held_by_the_past:
         overlap = Overlap.QUEUE
     for due in times:
         state = msgspec.structs.replace(state, settled_unix_ms=due)
         if fire_unix_ms(schedule, due) < now_unix_ms - schedule.catch_up_ms:
             state = msgspec.structs.replace(state, missed=state.missed + 1)
         elif schedule.overlap is Overlap.ALLOW or not occupied:
-            fires.append(Fire(due, Cause.DUE))
+            fires.append(interval_of(state, schedule.rule, due, Cause.DUE))
             occupied = True
-            state = msgspec.structs.replace(state, skipped_in_a_row=0, delayed_unix_ms=0)
+            state = msgspec.structs.replace(state, skipped_in_a_row=0)
         elif may_owe and not fires and _is_held_up_by_the_past(schedule, state, due):
             state = with_owed(state, schedule.rule, due, due)
         else:
-            state = _give_way(overlap, msgspec.structs.replace(state, delayed_unix_ms=0), due)
+            holder = state.holder if state.is_held_by_the_past else None
+            state = msgspec.structs.replace(state, holder=holder)
+            state = _give_way(overlap, state, schedule.rule, due)
     return Plan(state, tuple(fires))
 
 
 def _is_held_up_by_the_past(schedule: Schedule, state: ScheduleState, due_unix_ms: int) -> bool:
     """Tell whether a due time would have found its schedule free but for runs for the past."""
-    if schedule.overlap is Overlap.CANCEL_OLD or len(state.owed) >= SPANS_MAX:
+    holder = state.holder
+    if holder is None or schedule.overlap is Overlap.CANCEL_OLD or len(state.owed) >= SPANS_MAX:
         return False
     # A run that lasts a whole interval is in the way even if it starts on time.
-    return state.is_backfilling or (
-        state.delayed_unix_ms > max(interval_start(schedule.rule, due_unix_ms), 0)
+    return holder.is_for_the_past or (
+        holder.fired_unix_ms > interval_start(schedule.rule, due_unix_ms)
     )
 
 
-def _give_way(overlap: Overlap, state: ScheduleState, due_unix_ms: int) -> ScheduleState:
+def _give_way(
+    overlap: Overlap, state: ScheduleState, rule: Rule, due_unix_ms: int
+) -> ScheduleState:
     """Settle a due time when the previous job has not ended."""
-    if overlap is Overlap.SKIP or (state.buffered_unix_ms and overlap is not Overlap.CANCEL_OLD):
+    if overlap is Overlap.SKIP or (state.owed and overlap is not Overlap.CANCEL_OLD):
         return _skip(state, due_unix_ms)
-    if state.buffered_unix_ms:
-        state = _skip(state, state.buffered_unix_ms)
-    return msgspec.structs.replace(state, buffered_unix_ms=due_unix_ms)
+    if state.owed:
+        state = without_first(_skip(state, first_owed(state)))
+    return with_owed(state, rule, due_unix_ms, due_unix_ms)
 
 
 def _skip(state: ScheduleState, due_unix_ms: int) -> ScheduleState:

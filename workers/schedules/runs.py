@@ -10,9 +10,9 @@ from datetime import datetime
 
 from attrs import frozen
 
-from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.intervals import PAGE_RUNS, Fired, read_fired
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
@@ -21,30 +21,18 @@ from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
-from coord.workers.schedules.firing import started_id
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import (
     Cause,
     DeadlineKind,
-    Firing,
     Schedule,
     StartedId,
     decode,
 )
 from coord.workers.steward.bulk_reads import read_keys, read_neighbours
 
-PAGE_RUNS = 256
 JOBS_SAMPLED = 16  # the first of a stage, to tell whether it has begun
 _UNKNOWN = RunOutcome("unknown")
-
-
-@frozen
-class Fired:
-    """A job or pipeline started by a schedule: its number, its id, and the due time."""
-
-    number: int
-    job_id: StartedId
-    firing: Firing
 
 
 @frozen
@@ -84,25 +72,11 @@ class RunRecord:
         return self.state not in ("waiting", "running")
 
 
-def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
-    """Return the firing in a key under the prefix of one schedule; None if it is unreadable."""
-    number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
-    firing = decode(kv.value, Firing)
-    return None if firing is None else Fired(int(number, 16), started_id(job_id), firing)
-
-
 async def read_firings(
     client: KeyStore, places: ScheduleKeys, name: str, after: int = 0
 ) -> list[Fired]:
     """Return the stored firings of a schedule whose numbers are above `after`, oldest first."""
-    prefix, start = places.firings(name), places.firing(name, max(after, 0) + 1)
-    found: list[Fired] = []
-    while True:
-        reply = await client.get(start, range_end=ops.prefix_end(prefix), limit=PAGE_RUNS)
-        found += (fired for kv in reply.kvs if (fired := decode_fired(prefix, kv)))
-        if not reply.more:
-            return found
-        start = ops.key_after(reply.kvs[-1].key)
+    return await read_fired(client, places.space, name, after)
 
 
 async def read_runs(site: Site, schedule: Schedule, firings: Sequence[Fired]) -> list[RunRecord]:

@@ -17,7 +17,10 @@ from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, is_json
+from coord.workers.jobs.intervals import Cause as Cause
+from coord.workers.jobs.intervals import Interval
+from coord.workers.jobs.intervals import StartedId as StartedId
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.relative_time import relative_text
 from coord.workers.jobs.run_info import RunOutcome
@@ -30,8 +33,6 @@ BACKFILL_MAX = 10_000  # due times per request
 KEEP_RUNS = 100
 DeadlineKind: TypeAlias = Literal["start_by", "finish_by"]
 NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
-StartedId: TypeAlias = JobId | Any
-"""A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
 
 
 # --- rules ----------------------------------------------------------------------------------------
@@ -294,13 +295,12 @@ def _as_fields(name: str, given: dict[str, Any]) -> dict[str, Any]:
 # --- records of what a schedule has done ----------------------------------------------------------
 
 
-class OwedSpan(msgspec.Struct, frozen=True):
-    """Consecutive due times of a rule that wait, and the start of the first one's interval."""
+class Owed(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An interval that waits for its run, and those of `rule` after it up to `last_unix_ms`."""
 
-    rule: Rule
-    previous_unix_ms: int
-    first_unix_ms: int
+    first: Interval
     last_unix_ms: int
+    rule: Rule | None = None
 
 
 class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -308,7 +308,7 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         settled_unix_ms: all due times up to this one are decided for good.
-        buffered_unix_ms: the due time that waits for the previous job to end; 0 for none.
+        buffered_unix_ms: the first due time that waits for the previous job to end; 0 for none.
         asked_to_end: the job that was cancelled in its favour; "" for none.
         firings: number of jobs enqueued, including those from `run` and `backfill`.
         skipped: number of due times skipped because the previous job had not ended.
@@ -317,11 +317,11 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
         skipped_in_a_row: number of due times skipped since the last one that fired.
         last_skipped_unix_ms: the last due time that was skipped; 0 for none.
         backfilled: how many of the `firings` were for backfills.
-        is_backfilling: whether the last run that took the unique key was requested for the past.
-        interval_starts: due times with the starts of their intervals, which come from an earlier
-            rule: the first due time after an edit, and one that was waiting then.
-        owed: the due times that wait behind `buffered_unix_ms`.
-        delayed_unix_ms: when the last run began, if runs for the past had delayed it; else 0.
+        is_backfilling, interval_starts: like `buffered_unix_ms`, only copies; see `stored_form`.
+        owed: the intervals that wait, oldest first.
+        holder: the interval of the last run that took the unique key, if due times wait for it
+            whatever the policy: it was requested for the past, or such runs have delayed it.
+        coming: the first interval after an edit, which begins where the earlier rule has ended.
     """
 
     settled_unix_ms: int
@@ -335,31 +335,14 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     backfilled: int = 0
     is_backfilling: bool = False
     interval_starts: tuple[tuple[int, int], ...] = ()
-    owed: tuple[OwedSpan, ...] = ()
-    delayed_unix_ms: int = 0
+    owed: tuple[Owed, ...] = ()
+    holder: Interval | None = None
+    coming: Interval | None = None
 
-
-class Cause(Enum):
-    """Why a job was enqueued."""
-
-    DUE = "due"
-    BUFFERED = "buffered"  #: due earlier, but it had to wait for the previous job
-    RUN = "run"  #: requested by a user
-    BACKFILL = "backfill"  #: for a past due time, on request
-
-
-class Firing(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A job that was enqueued: for which due time, why, and when.
-
-    `previous_unix_ms` is the start of its interval; None for a run for "now", or from 0.3.0.
-    `params` are those of its request; None without one, if the schedule has none, or from 0.4.0.
-    """
-
-    due_unix_ms: int
-    cause: Cause
-    fired_unix_ms: int
-    previous_unix_ms: int | None = None
-    params: dict[str, object] | None = None
+    @property
+    def is_held_by_the_past(self) -> bool:
+        """Whether the last run that took the unique key was requested for the past."""
+        return self.holder is not None and self.holder.is_for_the_past
 
 
 class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -377,8 +360,9 @@ class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
         paused: whether it starts no further run.
         total: the number of its due times.
         started: how many of them have fired.
-        interval_starts: by due time, the starts of intervals that do not follow from `rule`.
-        failed_params: parameters, each with the due times that have failed with them.
+        interval_starts: the starts of `intervals`, by due time.
+        intervals: the remaining intervals whose start, parameters or failed run to continue do not
+            follow from the other fields.
     """
 
     after_unix_ms: int
@@ -393,12 +377,7 @@ class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
     total: int = 0
     started: int = 0
     interval_starts: dict[int, int] = {}
-    failed_params: tuple[tuple[dict[str, object], tuple[int, ...]], ...] = ()
-
-    def params_of(self, due_unix_ms: int) -> dict[str, object]:
-        """Return the parameters that override those of the schedule for one due time."""
-        failed = (params for params, dues in self.failed_params if due_unix_ms in dues)
-        return next(failed, {}) | self.params
+    intervals: tuple[Interval, ...] = ()
 
 
 class Deadline(msgspec.Struct, frozen=True):
@@ -445,9 +424,9 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
-Kept = Schedule | Edit | ScheduleState | Firing | Backfill | Deadline | MissedDeadline
+Kept = Schedule | Edit | ScheduleState | Interval | Backfill | Deadline | MissedDeadline
 T = TypeVar(
-    "T", Schedule, Edit, ScheduleState, Firing, Backfill, Deadline, MissedDeadline, RunOutcome
+    "T", Schedule, Edit, ScheduleState, Interval, Backfill, Deadline, MissedDeadline, RunOutcome
 )
 
 _json = msgspec.json.Encoder()
@@ -458,7 +437,7 @@ _DECODERS: dict[type, tuple[Any, Any]] = {
         Schedule,
         Edit,
         ScheduleState,
-        Firing,
+        Interval,
         Backfill,
         Deadline,
         MissedDeadline,

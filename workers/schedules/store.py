@@ -26,6 +26,8 @@ from coord.workers.app.catalog import Application, Catalog, read_catalog
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.intervals import Fired as Fired
+from coord.workers.jobs.intervals import decode_fired
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import local_time
@@ -42,8 +44,7 @@ from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.plan import wake_unix_ms
-from coord.workers.schedules.runs import Fired as Fired
-from coord.workers.schedules.runs import RunRecord, decode_fired, read_firings, read_runs
+from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import (
     KEEP_RUNS,
     Backfill,
@@ -53,6 +54,7 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
+from coord.workers.schedules.stored_form import decode_state, with_old_fields
 from coord.workers.schedules.times import dues
 
 
@@ -324,6 +326,7 @@ class ScheduleStore:
         due: Day | None = None,
         params: Mapping[str, object] | None = None,
         revision: int | None = None,
+        again: bool = False,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
@@ -334,6 +337,8 @@ class ScheduleStore:
             due: the past due time to run for, or its day if that has only one; None for now.
             params: values for some of the schedule's parameters. A due time whose last run did
                 not succeed also gets those that were given for that run.
+            again: start anew even if durable functions have recorded steps in the failed last run
+                of `due`. Otherwise that pipeline is continued, as by a retry.
 
         Returns:
             The id of the job, or of the pipeline if the schedule starts one.
@@ -343,9 +348,16 @@ class ScheduleStore:
             ScheduleChanged: `revision` is given, and the schedule has another.
             NotEnded: its previous job, `job_id`, has not ended.
             Misuse: `due` is not one past due time, or a parameter is unknown or of another type.
+            Refused: recorded steps might be repeated; the message names the way out.
         """
         return await manual_runs.run(
-            self._desk, name, overlap=overlap, due=due, params=params, revision=revision
+            self._desk,
+            name,
+            overlap=overlap,
+            due=due,
+            params=params,
+            revision=revision,
+            again=again,
         )
 
     async def plan_backfill(
@@ -356,12 +368,14 @@ class ScheduleStore:
         *,
         failed: bool = False,
         missing: bool = False,
+        params: Mapping[str, object] | None = None,
+        again: bool = False,
     ) -> tuple[datetime, ...]:
-        """Return the due times that `start_backfill` would run; nothing is changed."""
+        """Return the due times that `start_backfill` would run, or refuse as it would."""
         known = await known_schedule(self._desk, name)
         zone = known.schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
-        request = BackfillRequest(*period, failed, missing)
+        request = BackfillRequest(*period, failed, missing, params=params or {}, again=again)
         times = await manual_runs.select_dues(self._desk, known, request)
         return tuple(local_time(due, zone) for due in times)
 
@@ -378,6 +392,7 @@ class ScheduleStore:
         params: Mapping[str, object] | None = None,
         by: str = "",
         revision: int | None = None,
+        again: bool = False,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
@@ -395,6 +410,8 @@ class ScheduleStore:
                 allows overlap.
             params: values for some of the schedule's parameters.
             by: who requests it.
+            again: with `failed`, start anew even where durable functions have recorded steps in
+                the failed run. Otherwise those pipelines are continued, as by a retry.
 
         Returns:
             The due times, in the schedule's zone. If there is none, no backfill is started.
@@ -404,12 +421,14 @@ class ScheduleStore:
             ScheduleChanged: `revision` is given, and the schedule has another.
             StillFilling: the previous backfill has not ended.
             Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
-            Refused: the history is too short for `failed` or `missing`, or a worker of an older
-                version is running.
+            Refused: the history is too short for `failed` or `missing`, recorded steps might be
+                repeated, or a worker of an older version is running.
         """
         zone = (await self.find(name)).schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
-        request = BackfillRequest(*period, failed, missing, max_running, params or {}, by, revision)
+        request = BackfillRequest(
+            *period, failed, missing, max_running, params or {}, by, revision, again
+        )
         times = await manual_runs.start_backfill(self._desk, name, request)
         return tuple(local_time(due, zone) for due in times)
 
@@ -498,7 +517,7 @@ class ScheduleStore:
             schedule = decode_schedule(specs[key].value)
             if schedule is not None:
                 kept = states.get(at.state(schedule.name))
-                state = None if kept is None else decode(kept.value, ScheduleState)
+                state = None if kept is None else decode_state(kept.value, schedule.rule)
                 listed.append(self._listed(schedule, specs[key].mod_revision, state))
         return tuple(listed)
 
@@ -599,4 +618,4 @@ class ScheduleStore:
 
     def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
         state = state or ScheduleState(settled_unix_ms=self._desk.timer.now_unix_ms())
-        return Listed(schedule, revision, state, wake_unix_ms(schedule, state))
+        return Listed(schedule, revision, with_old_fields(state), wake_unix_ms(schedule, state))

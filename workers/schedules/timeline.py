@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
 
 from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.intervals import Fired
 from coord.workers.schedules.edits import Version
-from coord.workers.schedules.runs import Fired
 from coord.workers.schedules.schedule import Overlap, Rule
 from coord.workers.schedules.times import dues, interval_start, previous_due
 

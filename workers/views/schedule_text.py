@@ -138,7 +138,7 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     yield f"fired     {state.firings}, skipped {state.skipped}, missed {state.missed}"
     if state.buffered_unix_ms:
         yield f"waits     due {iso(state.buffered_unix_ms, zone)}, until the previous job ends"
-    if state.owed:
+    if state.owed and state.owed[-1].last_unix_ms > state.buffered_unix_ms:
         yield f"owes      further due times, up to {iso(state.owed[-1].last_unix_ms, zone)}"
     if standing is not None:
         yield f"not ended {standing}"

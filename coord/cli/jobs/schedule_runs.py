@@ -27,6 +27,11 @@ from coord.workers.views.run_text import (
 )
 
 ASK_FROM = 100  # due times of a backfill without confirmation
+_AGAIN = click.option(
+    "--again",
+    is_flag=True,
+    help="Start a failed due time anew, even if that repeats steps of durable functions.",
+)
 
 
 @click.command(name="run")
@@ -34,6 +39,7 @@ ASK_FROM = 100  # due times of a backfill without confirmation
 @click.option("--due", metavar="DAY", help="The past day or due time to run for. Default: now.")
 @param_option
 @click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
+@_AGAIN
 @write_out()
 @with_schedules
 async def run(
@@ -43,11 +49,13 @@ async def run(
     due: str | None,
     params: Sequence[str],
     overlap: bool,
+    again: bool,
 ) -> None:
     """Start the job or pipeline of a schedule now, paused or not, and print its id.
 
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
-    times do not change.
+    times do not change. If durable functions have recorded steps in the failed pipeline of --due,
+    that pipeline is continued.
 
     \b
     Example:
@@ -55,7 +63,7 @@ async def run(
         coord schedule run nightly --due 2026-11-20 --param region=us
     """
     given = parse_params(params, (await store.find(name)).schedule.params)
-    job_id = await store.run(name, overlap=overlap, due=due, params=given)
+    job_id = await store.run(name, overlap=overlap, due=due, params=given, again=again)
     if form is Format.JSON:
         print_json({"name": name, "job": str(job_id)})
     elif form is Format.TABLE:
@@ -125,6 +133,7 @@ async def intervals(
 @click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
 @click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
 @click.option("--missing", is_flag=True, help="Only due times that never had a run.")
+@_AGAIN
 @click.option(
     "--max-running",
     type=click.IntRange(0, BACKFILL_MAX),
@@ -145,7 +154,8 @@ async def backfill(
 
     This includes due times that have already run, unless --failed or --missing is given. Days and
     times without an offset are in the schedule's zone. More than a hundred runs need confirmation.
-    `coord schedule runs` shows the progress.
+    `coord schedule runs` shows the progress. --failed continues the pipelines in which durable
+    functions have recorded steps, and starts the others anew.
 
     \b
     Example:
@@ -165,8 +175,8 @@ async def backfill(
 async def _start(
     store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
 ) -> None:
-    selection = {key: options[key] for key in ("first", "last", "failed", "missing")}
-    params = parse_params(options["params"], (await store.find(name)).schedule.params)
+    selection = {key: options[key] for key in ("first", "last", "failed", "missing", "again")}
+    selection["params"] = parse_params(options["params"], (await store.find(name)).schedule.params)
     dues = await store.plan_backfill(name, **selection)
     if options["dry_run"]:
         _print_dues(form, name, dues, is_dry=True)
@@ -176,7 +186,7 @@ async def _start(
             f"start {len(dues)} runs of {name}, {due_text(dues[0])} to {due_text(dues[-1])}", yes
         )
     dues = await store.start_backfill(
-        name, **selection, max_running=options["max_running"], params=params, by=this_person()
+        name, **selection, max_running=options["max_running"], by=this_person()
     )
     _print_dues(form, name, dues, is_dry=False)
 

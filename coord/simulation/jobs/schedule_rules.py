@@ -12,11 +12,12 @@ from attrs import Factory, define
 from coord.protocol.model import Event, EventKind
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.key_history import Events
+from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.owed import owed_dues
-from coord.workers.schedules.schedule import Cause, Firing, Overlap, Schedule, ScheduleState, decode
+from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, decode
 from coord.workers.schedules.times import dues
 
 
@@ -26,7 +27,7 @@ class _Book:
 
     state: ScheduleState = Factory(lambda: ScheduleState(0))
     edits: list[tuple[int, Schedule | None]] = Factory(list)
-    fired: list[Firing] = Factory(list)
+    fired: list[Interval] = Factory(list)
     jobs: int = 0
     filled: set[int] = Factory(set)
 
@@ -88,7 +89,7 @@ def _take_backfill(book: _Book, event: Event) -> None:
 def _take_firing(book: _Book, event: Event) -> None:
     if event.kind is not EventKind.PUT:
         return
-    firing = decode(event.kv.value, Firing)
+    firing = decode(event.kv.value, Interval)
     if firing is None or not event.is_create:
         raise Violation(f"{event.kv.key!r} is no firing, or was written twice")
     book.fired.append(firing)

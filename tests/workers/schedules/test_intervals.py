@@ -1,5 +1,6 @@
 """No run for the past costs a due time; a schedule can owe every interval; holes can be listed."""
 
+import json
 import logging
 from collections.abc import Iterator
 from datetime import date, datetime, timedelta
@@ -10,7 +11,8 @@ import pytest
 
 from coord.client import ops
 from coord.errors import Refused
-from coord.workers import App, Context, Flow, Kit, LifecycleEvent, NoRetry, Pipeline, Stage, listed
+from coord.workers import App, Context, Flow, Kit, LifecycleEvent, NoRetry
+from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.owed import SPANS_MAX, owed_dues
 from coord.workers.schedules.plan import after_edit, plan
@@ -18,13 +20,18 @@ from coord.workers.schedules.schedule import (
     Backfill,
     Cause,
     Every,
-    Firing,
     Overlap,
-    OwedSpan,
+    Owed,
     Schedule,
     ScheduleState,
     decode,
     encode,
+)
+from coord.workers.schedules.stored_form import (
+    decode_backfill,
+    decode_state,
+    encode_backfill,
+    encode_state,
 )
 
 GOLDEN = Path(__file__).parents[2] / "golden"
@@ -73,7 +80,7 @@ def test_a_backfill_costs_no_due_time_and_the_schedule_catches_up(kit: Kit) -> N
         "done"
     ] * 23
     state = app.schedules.find("s").state
-    assert (state.skipped, state.buffered_unix_ms, state.delayed_unix_ms, events) == (0, 0, 0, [])
+    assert (state.skipped, state.buffered_unix_ms, state.holder, events) == (0, 0, None, [])
 
 
 def test_a_schedule_that_is_too_slow_anyway_skips_again_after_a_backfill(kit: Kit) -> None:
@@ -153,30 +160,12 @@ def test_due_times_that_an_edit_drops_are_an_event(
     assert [(it.cause, it.due and it.due.hour) for it in events] == [(cause, hour)]
 
 
-def test_a_new_run_of_a_failed_pipeline_warns_of_recorded_steps(
-    kit: Kit, caplog: pytest.LogCaptureFixture
-) -> None:
-    first = Stage("bill", listed(slow.call(1)))
-    last = Stage("load", listed(load.call()), after=("bill",))
-    app.schedule("s", "0 1 * * *", Pipeline("p", (first, last)), params={"region": "eu"})
-    broken.add(1)
-    kit.advance(hours=2)
-    warning = "durable functions of stage bill"
-    app.schedules.plan_backfill("s", "2026-01-01", failed=True)
-    assert caplog.text.count(warning) == 1
-    app.schedules.start_backfill("s", "2026-01-01", failed=True)
-    kit.advance(hours=1)
-    assert caplog.text.count(warning) == 1
-    app.schedules.run("s", due=date(2026, 1, 1))
-    assert caplog.text.count(warning) == 2
-
-
 def test_what_is_owed_stays_small() -> None:
     schedule = Schedule("s", Job("f"), Every(interval_ms=1_000), overlap=Overlap.QUEUE_ALL)
     step = plan(schedule, ScheduleState(1_000), "running", None, 10**9)
     assert step is not None
-    assert (step.state.buffered_unix_ms, step.state.missed) == (2_000, 0)
-    assert step.state.owed == (OwedSpan(schedule.rule, 2_000, 3_000, 10**9),)
+    first = Interval(2_000, Cause.BUFFERED, 0, 1_000)
+    assert step.state == ScheduleState(10**9, owed=(Owed(first, 10**9, schedule.rule),))
 
     def edit_often(old: Schedule, state: ScheduleState) -> None:
         for number in range(1, SPANS_MAX + 2):
@@ -193,7 +182,7 @@ def test_what_is_owed_stays_small() -> None:
 def test_beside_older_workers_only_one_due_time_waits(may_owe: bool, waiting: list[int]) -> None:
     schedule, state = (
         Schedule("s", Job("f"), Every(interval_ms=1_000)),
-        ScheduleState(1_000, is_backfilling=True),
+        ScheduleState(1_000, holder=Interval(0, Cause.BACKFILL)),
     )
     step = plan(schedule, state, "running", None, 3_000, may_owe=may_owe)
     assert step is not None
@@ -217,6 +206,19 @@ def test_failed_days_are_repeated_with_their_parameters(kit: Kit) -> None:
     app.schedules.start_backfill("s", date(2025, 12, 1), failed=True)
     kit.run()
     assert sorted(loaded) == [(1, "us"), (2, "asia"), (3, "eu")]
+
+
+def test_what_a_backfill_owes_is_no_hole_unless_it_is_paused(kit: Kit) -> None:
+    app.schedule("s", "0 1 * * *", slow.call(60), params={"region": "eu"})
+    app.schedules.start_backfill("s", "2025-12-01", "2025-12-03", params={"region": "us"})
+    kit.advance(minutes=10)
+    found = app.schedules.intervals("s", "2025-12-02", "2025-12-04")
+    assert [(it.state, it.params) for it in found] == [
+        *[("owed", {"region": "us"})] * 2,
+        ("missing", {}),
+    ]
+    app.schedules.pause_backfill("s")
+    assert len(app.schedules.intervals("s", "2025-12-01", "2025-12-03", holes=True)) == 2
 
 
 def test_parameters_that_an_older_version_has_not_kept_are_not_guessed(kit: Kit) -> None:
@@ -259,11 +261,33 @@ def test_days_that_may_be_meant_otherwise_get_a_warning(
     assert (warning in said, bool(said)) == (True, bool(warning))
 
 
+RULE = Every(interval_ms=3)
+STATE = ScheduleState(
+    10,
+    owed=(Owed(Interval(3, Cause.BUFFERED, 0, 1), 9, RULE),),
+    holder=Interval(2, Cause.BACKFILL, 4, 1),
+    coming=Interval(14, Cause.DUE, 0, 9),
+)
+FAILED = Interval(3, Cause.BACKFILL, 0, 1, {"region": "us"}, continues="0" * 20)
+BACKFILL = Backfill(1, 9, only=(3,), interval_starts={3: 1}, intervals=(FAILED,))
+
+
 def test_the_stored_forms_stay_readable() -> None:
-    state = ScheduleState(9, 3, owed=(OwedSpan(Every(interval_ms=3), 3, 6, 9),), delayed_unix_ms=2)
-    firing = Firing(3, Cause.RUN, 4, 0, {"region": "us"})
-    backfill = Backfill(1, 9, only=(3,), failed_params=(({"region": "us"}, (3,)),))
-    lines = (GOLDEN / "schedule-intervals-1.jsonl").read_bytes().splitlines()
-    assert [encode(state), encode(firing), encode(backfill)] == lines
-    assert (decode(lines[0], ScheduleState), decode(lines[1], Firing)) == (state, firing)
-    assert decode(lines[2], Backfill) == backfill
+    lines = (GOLDEN / "schedule-intervals-2.jsonl").read_bytes().splitlines()
+    assert [encode_state(STATE), encode(FAILED), encode_backfill(BACKFILL)] == lines
+    assert (decode_state(lines[0], RULE), decode(lines[1], Interval)) == (STATE, FAILED)
+    assert decode_backfill(lines[2]) == BACKFILL
+
+
+def test_the_records_are_made_from_what_the_previous_release_keeps_of_them() -> None:
+    def rewritten(value: bytes) -> bytes:
+        fields, new = json.loads(value), {"owed", "holder", "coming", "intervals"}
+        return json.dumps({name: fields[name] for name in fields.keys() - new}).encode()
+
+    state = decode_state(rewritten(encode_state(STATE)), RULE)
+    assert state is not None
+    assert (state.owed, state.coming) == ((Owed(STATE.owed[0].first, 3),), STATE.coming)
+    assert state.is_held_by_the_past
+    backfill = decode_backfill(rewritten(encode_backfill(BACKFILL)))
+    assert backfill is not None
+    assert backfill.intervals == (Interval(3, Cause.BACKFILL, 0, 1),)

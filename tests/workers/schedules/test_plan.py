@@ -7,12 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.schedules.owed import owed_dues
 from coord.workers.schedules.plan import (
     AHEAD_MS_MAX,
     DUES_MAX,
-    Fire,
     after_edit,
     plan,
     wake_unix_ms,
@@ -23,6 +23,7 @@ from coord.workers.schedules.schedule import (
     Cause,
     Every,
     Overlap,
+    Owed,
     Schedule,
     ScheduleState,
 )
@@ -36,18 +37,25 @@ def _with(**changes: Any) -> Schedule:
     return msgspec.structs.replace(SECONDLY, **changes)
 
 
+def _owed(due: int) -> tuple[Owed, ...]:
+    return (Owed(Interval(due, Cause.BUFFERED, 0, due - 1_000), due),) if due else ()
+
+
 def test_nothing_is_to_do_before_the_next_due_time() -> None:
     state = ScheduleState(5_000)
     assert plan(SECONDLY, state, None, None, 5_999) is None
     assert wake_unix_ms(SECONDLY, state) == 6_000
     made = plan(SECONDLY, state, None, None, 6_000)
     assert made is not None
-    assert (made.fires, made.state) == ((Fire(6_000, Cause.DUE),), ScheduleState(6_000))
+    assert (made.fires, made.state) == (
+        (Interval(6_000, Cause.DUE, 0, 5_000),),
+        ScheduleState(6_000),
+    )
 
 
 def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
     paused = _with(paused=True)
-    assert plan(paused, ScheduleState(0, buffered_unix_ms=5), None, None, 10**9) is None
+    assert plan(paused, ScheduleState(0, owed=_owed(5)), None, None, 10**9) is None
     assert wake_unix_ms(paused, ScheduleState(0)) is None
 
 
@@ -59,13 +67,13 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
             0,
             ScheduleState(6_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=6_000),
         ),
-        (Overlap.QUEUE, 0, ScheduleState(6_000, buffered_unix_ms=6_000)),
+        (Overlap.QUEUE, 0, ScheduleState(6_000, owed=_owed(6_000))),
         (
             Overlap.QUEUE,
             4_000,
             ScheduleState(
                 6_000,
-                buffered_unix_ms=4_000,
+                owed=_owed(4_000),
                 skipped=1,
                 skipped_in_a_row=1,
                 last_skipped_unix_ms=6_000,
@@ -74,14 +82,14 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
         (
             Overlap.CANCEL_OLD,
             0,
-            ScheduleState(6_000, buffered_unix_ms=6_000, asked_to_end=str(STANDING)),
+            ScheduleState(6_000, owed=_owed(6_000), asked_to_end=str(STANDING)),
         ),
         (
             Overlap.CANCEL_OLD,
             4_000,
             ScheduleState(
                 6_000,
-                buffered_unix_ms=6_000,
+                owed=_owed(6_000),
                 asked_to_end=str(STANDING),
                 skipped=1,
                 skipped_in_a_row=1,
@@ -93,7 +101,7 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
 def test_a_due_time_that_meets_the_job_before_it_gives_way_as_the_policy_says(
     overlap: Overlap, buffered: int, expected: ScheduleState
 ) -> None:
-    state = ScheduleState(5_000, buffered_unix_ms=buffered)
+    state = ScheduleState(5_000, owed=_owed(buffered))
     made = plan(_with(overlap=overlap), state, STANDING, None, 6_000)
     assert made is not None
     assert (made.fires, made.state) == ((), expected)
@@ -102,7 +110,7 @@ def test_a_due_time_that_meets_the_job_before_it_gives_way_as_the_policy_says(
 
 def test_a_job_is_asked_to_end_only_once() -> None:
     schedule = _with(overlap=Overlap.CANCEL_OLD)
-    state = ScheduleState(5_000, buffered_unix_ms=4_000, asked_to_end=str(STANDING))
+    state = ScheduleState(5_000, owed=_owed(4_000), asked_to_end=str(STANDING))
     made = plan(schedule, state, STANDING, None, 6_000)
     assert made is not None
     assert not made.cancel
@@ -111,9 +119,10 @@ def test_a_job_is_asked_to_end_only_once() -> None:
 
 def test_what_was_buffered_is_fired_before_anything_else() -> None:
     schedule = _with(overlap=Overlap.QUEUE)
-    made = plan(schedule, ScheduleState(5_000, buffered_unix_ms=4_000), None, None, 9_000)
+    state = ScheduleState(5_000, owed=_owed(4_000))
+    made = plan(schedule, state, None, None, 9_000)
     assert made is not None
-    assert (made.fires, made.state) == ((Fire(4_000, Cause.BUFFERED),), ScheduleState(5_000))
+    assert (made.fires, made.state) == ((state.owed[0].first,), ScheduleState(5_000))
 
 
 def test_a_backfill_goes_part_by_part_and_leaves_the_state_alone() -> None:
@@ -193,7 +202,7 @@ def test_the_clock_of_an_editor_never_takes_back_what_is_settled() -> None:
 @pytest.mark.parametrize("new", [None, _with(overlap=Overlap.SKIP)])
 def test_what_is_buffered_is_skipped_where_nothing_may_wait_any_more(new: Schedule | None) -> None:
     old = _with(overlap=Overlap.QUEUE)
-    state = ScheduleState(5_000, buffered_unix_ms=4_000, asked_to_end="x")
+    state = ScheduleState(5_000, owed=_owed(4_000), asked_to_end="x")
     assert after_edit(old, state, new, 5_000) == ScheduleState(
         5_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=4_000
     )

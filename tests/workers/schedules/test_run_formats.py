@@ -16,8 +16,9 @@ from coord.simulation.jobs.harness.schedule_world import (
     minutely,
 )
 from coord.workers import Backfill, Cron, Overlap, RunInfo, RunTime
+from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.schedules.schedule import Cause, Deadline, Firing, MissedDeadline, ScheduleState
+from coord.workers.schedules.schedule import Cause, Deadline, MissedDeadline, ScheduleState
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "runs-1.json"
 DEADLINE = Deadline("s", "finish_by", 9, 5, 1)
@@ -40,9 +41,9 @@ def test_stored_values_are_read_as_they_were_written(value: object) -> None:
 
 def test_the_starts_of_intervals_are_read_as_they_were_written() -> None:
     stored = GOLDEN.with_name("runs-2.json").read_bytes()
-    assert msgspec.json.decode(stored, type=tuple[ScheduleState, Firing, Backfill]) == (
+    assert msgspec.json.decode(stored, type=tuple[ScheduleState, Interval, Backfill]) == (
         ScheduleState(9, interval_starts=((12, 5),)),
-        Firing(12, Cause.DUE, 13, 5),
+        Interval(12, Cause.DUE, 13, 5),
         Backfill(1, 20, only=(12,), interval_starts={12: 5}),
     )
 

@@ -32,6 +32,7 @@ class BackfillBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     params: dict[str, object] = {}
     dry_run: bool = False
     revision: int | None = None
+    again: bool = False
 
 
 class ShownBackfill(msgspec.Struct, frozen=True):
@@ -64,7 +65,9 @@ async def start_backfill(request: Request) -> dict[str, Any]:
     body, store = await read_body(request, BackfillBody), schedules_with_app(request)
     period = (name, body.first, body.last)
     if body.dry_run:
-        dues = await store.plan_backfill(*period, failed=body.failed, missing=body.missing)
+        dues = await store.plan_backfill(
+            *period, failed=body.failed, missing=body.missing, params=body.params, again=body.again
+        )
     else:
         dues = await store.start_backfill(
             *period,
@@ -74,6 +77,7 @@ async def start_backfill(request: Request) -> dict[str, Any]:
             params=body.params,
             by=console.user,
             revision=body.revision,
+            again=body.again,
         )
     text = ", ".join(due_lines(dues))
     return {

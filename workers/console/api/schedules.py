@@ -108,7 +108,7 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         why: the reason, for the history.
         to: the version to restore with `undo`; None for the previous one.
         overlap: `run` starts a job even if the previous one is still running.
-        due, params: for `run`; see `ScheduleStore.run`.
+        due, params, again: for `run`; see `ScheduleStore.run`.
         revision: the one that the person saw, as for `set`. A pause applies to any.
     """
 
@@ -116,6 +116,7 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     to: int | None = None
     overlap: bool = False
     due: str | None = None
+    again: bool = False
     params: dict[str, object] = {}
     revision: int | None = None
 
@@ -233,7 +234,12 @@ async def run(request: Request) -> dict[str, Any]:
     body = await read_body(request, ActionBody)
     name = request.path_params["name"]
     job_id = await schedules_with_app(request).run(
-        name, overlap=body.overlap, due=body.due, params=body.params, revision=body.revision
+        name,
+        overlap=body.overlap,
+        due=body.due,
+        params=body.params,
+        revision=body.revision,
+        again=body.again,
     )
     return {"name": name, "job": str(job_id), "warnings": rounding_warnings(request)}
 

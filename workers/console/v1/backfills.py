@@ -25,19 +25,21 @@ class Period(Body, frozen=True):
     """The due times from the day or time `first` up to and including `last`, or else now.
 
     `failed` selects those whose last run did not succeed, and `missing` those that had none.
+    `again` starts a failed one anew even if that repeats steps of durable functions.
     """
 
     first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
     last: str | None = None
     failed: bool = False
     missing: bool = False
+    params: JsonObject = msgspec.field(default_factory=dict)
+    again: bool = False
 
 
 class NewBackfill(Period, frozen=True):
-    """A period, how many of its runs may run at once (0 for all), and their parameters."""
+    """A period, and how many of its runs may run at once (0 for all)."""
 
     max_running: int | None = None
-    params: JsonObject = msgspec.field(default_factory=dict)
 
 
 class BackfillPlan(msgspec.Struct):

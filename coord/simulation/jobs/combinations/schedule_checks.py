@@ -15,12 +15,12 @@ from coord.simulation.jobs.combinations.conditions import runs as pipelines_at
 from coord.simulation.jobs.combinations.features import JobFeature
 from coord.simulation.jobs.combinations.history import PLACES, Trail, run_ms
 from coord.simulation.jobs.combinations.record import Record
+from coord.workers.jobs.intervals import decode_fired
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import RunOutcome, run_of
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.runs import decode_fired
 from coord.workers.schedules.schedule import (
     Backfill,
     Cause,

@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
 
-import msgspec
 import pytest
 
 from coord.simulation.jobs.combinations.repairs import run_repairs
@@ -13,7 +12,7 @@ from coord.workers.child.attempt import Execution
 from coord.workers.gates import condition_reads
 from coord.workers.jobs import durable, transitions
 from coord.workers.pipelines import retry_plan
-from coord.workers.schedules import firing, manual_runs, plan
+from coord.workers.schedules import firing, plan, repairs
 from coord.workers.schedules.schedule import Cause
 
 pytestmark = pytest.mark.long
@@ -64,18 +63,14 @@ def _a_backfill_makes_holes(patch: pytest.MonkeyPatch) -> None:
 
 
 def _a_past_day_costs_tonight(patch: pytest.MonkeyPatch) -> None:
-    honest = firing._fire
-
-    def fire(places: Any, known: Any, state: Any, fire: Any, *args: Any, **options: Any) -> Any:
-        move, after = honest(places, known, state, fire, *args, **options)
-        is_backfilling = after.is_backfilling and fire.cause is not Cause.RUN
-        return move, msgspec.structs.replace(after, is_backfilling=is_backfilling)
-
-    patch.setattr(firing, "_fire", fire)
+    honest = firing._holder
+    patch.setattr(
+        firing, "_holder", lambda state, run: None if run.cause is Cause.RUN else honest(state, run)
+    )
 
 
 def _failed_days_lose_their_parameters(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(manual_runs, "_failed_params", lambda *_: {})
+    patch.setattr(repairs, "_failed_params", lambda *_: {})
 
 
 MISTAKES: list[tuple[Plant, int, str]] = [

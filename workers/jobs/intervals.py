@@ -1,0 +1,119 @@
+"""The record of one interval of a schedule: its times, its parameters, and why it runs.
+
+An interval keeps this record from the moment it is owed, by catching up or by a backfill, to the
+history, where it is stored under the number and id of its run, beside that run's outcome. Repairs,
+the list of holes and the conditions that wait for another schedule all read it there.
+"""
+
+from collections.abc import Iterable
+from enum import Enum
+from typing import Any, TypeAlias
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
+
+PAGE_RUNS = 256
+StartedId: TypeAlias = JobId | Any
+"""A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
+
+
+class Cause(Enum):
+    """Why a job was enqueued."""
+
+    DUE = "due"
+    BUFFERED = "buffered"  #: due earlier, but it had to wait for the previous job
+    RUN = "run"  #: requested by a user
+    BACKFILL = "backfill"  #: for a past due time, on request
+
+
+class Interval(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An interval that a schedule owes, or has started a run for.
+
+    Attributes:
+        due_unix_ms: the due time, at which it ends.
+        cause: why it runs.
+        fired_unix_ms: when its run was started; 0 while it is owed.
+        previous_unix_ms: when it begins; None for a run for "now", or from 0.3.0.
+        params: those of its request; None without one, if the schedule has none, or from 0.4.0.
+        continues: the failed pipeline that its run continues, instead of starting a new one.
+    """
+
+    due_unix_ms: int
+    cause: Cause
+    fired_unix_ms: int = 0
+    previous_unix_ms: int | None = None
+    params: dict[str, object] | None = None
+    continues: str = ""
+
+    @property
+    def is_requested(self) -> bool:
+        """Whether a user has asked for its run."""
+        return self.cause in (Cause.RUN, Cause.BACKFILL)
+
+    @property
+    def is_for_now(self) -> bool:
+        """Whether its run was requested without a due time, and so stands for none."""
+        return self.cause is Cause.RUN and self.previous_unix_ms is None
+
+    @property
+    def is_for_the_past(self) -> bool:
+        """Whether its run was requested for a past due time."""
+        return self.is_requested and not self.is_for_now
+
+
+@frozen
+class Fired:
+    """A job or pipeline started by a schedule: its number, its id, and its interval."""
+
+    number: int
+    job_id: StartedId
+    firing: Interval
+
+
+_decoder = msgspec.json.Decoder(Interval)
+
+
+def started_id(text: str) -> StartedId:
+    """Return the id of what a schedule has started.
+
+    Raises:
+        Misuse: the text is the id of neither a job nor a pipeline.
+    """
+    return text if is_pipeline_id(text) else JobId.parse(text)
+
+
+def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
+    """Return the firing in a key under the prefix of one schedule; None if it is unreadable."""
+    number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
+    try:
+        interval = _decoder.decode(kv.value)
+    except UNREADABLE:
+        return None
+    return Fired(int(number, 16), started_id(job_id), interval)
+
+
+async def read_fired(
+    client: KeyStore, places: KeyLayout, schedule: str, after: int = 0
+) -> list[Fired]:
+    """Return the stored firings of a schedule whose numbers are above `after`, oldest first."""
+    prefix, start = places.firings(schedule), places.firing(schedule, max(after, 0) + 1)
+    found: list[Fired] = []
+    while True:
+        reply = await client.get(start, range_end=ops.prefix_end(prefix), limit=PAGE_RUNS)
+        found += (fired for kv in reply.kvs if (fired := decode_fired(prefix, kv)))
+        if not reply.more:
+            return found
+        start = ops.key_after(reply.kvs[-1].key)
+
+
+def last_runs(firings: Iterable[Fired]) -> dict[int, Fired]:
+    """Return the run that counts for each due time, in their order: the one started last."""
+    last = {each.firing.due_unix_ms: each for each in firings if not each.firing.is_for_now}
+    return dict(sorted(last.items()))
