@@ -18,6 +18,7 @@ from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs import signals
 from coord.workers.jobs.activity import Activity, Source
+from coord.workers.jobs.intervals import Fired
 from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.listing import Page
@@ -41,7 +42,7 @@ from coord.workers.schedules.edits import Version
 from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.manual_runs import Day
-from coord.workers.schedules.runs import Fired, RunRecord
+from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
 from coord.workers.schedules.store import Listed
 
@@ -419,6 +420,7 @@ class ScheduleStore:
         due: Day | None = ...,
         params: Mapping[str, object] | None = ...,
         revision: int | None = ...,
+        again: bool = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
     def plan_backfill(
@@ -429,8 +431,10 @@ class ScheduleStore:
         *,
         failed: bool = ...,
         missing: bool = ...,
+        params: Mapping[str, object] | None = ...,
+        again: bool = ...,
     ) -> tuple[datetime, ...]:
-        """Return the due times that `start_backfill` would run; nothing is changed."""
+        """Return the due times that `start_backfill` would run, or refuse as it would."""
     def start_backfill(
         self,
         name: str,
@@ -443,6 +447,7 @@ class ScheduleStore:
         params: Mapping[str, object] | None = ...,
         by: str = ...,
         revision: int | None = ...,
+        again: bool = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
     def backfill(

@@ -145,6 +145,7 @@ RENAMED: dict[str, str] = {
     "coord.workers.schedules.edits": "Signed=EditAuthor Desk=EditContext",
     "coord.workers.schedules.firing": "Known=ScheduleSnapshot standing_job=active_job",
     "coord.workers.schedules.keys": "SchedulePlaces=ScheduleKeys",
+    "coord.workers.schedules.plan": "Fire=Interval",
     "coord.workers.schedules.schedule": "State=ScheduleState Firing=Interval",
     "coord.workers.steward.chore": "SoonerNews=EarliestDueWatch",
     "coord.workers.worker.child_pool": (

@@ -270,10 +270,10 @@ def refusal_event(schedule: Schedule, fire: Interval, why: str, now_unix_ms: int
 def run_now(
     places: ScheduleKeys,
     known: ScheduleSnapshot,
-    fire: Interval,
     now_unix_ms: int,
     *,
     overlap: bool,
+    fire: Interval | None = None,
     retry: PreparedRetry | None = None,
 ) -> Move:
     """Return the transaction that starts the run of an interval now, regardless of the rule.
@@ -283,13 +283,14 @@ def run_now(
     Args:
         places: the keys of schedules.
         known: the schedule.
-        fire: the interval.
         now_unix_ms: the current time.
         overlap: whether to start it even if the previous job has not ended; otherwise, the
             transaction then fails.
+        fire: the interval; None for a run for now.
         retry: that of the pipeline which the interval continues.
     """
     assert known.state is not None
+    fire = fire or Interval(now_unix_ms, Cause.RUN)
     move, state = _fire(places, known, known.state, fire, now_unix_ms, retry, overlap=overlap)
     return Move(
         (*unchanged(places, known), *move.compare),

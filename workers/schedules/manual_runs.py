@@ -154,7 +154,7 @@ async def run(
             fire = await repairs.next_run(last, Cause.RUN)
         fire = msgspec.structs.replace(fire, params=(fire.params or {}) | given)
         retry = await continuing(site, schedule, fire.continues) if fire.continues else None
-        move = run_now(desk.places, known, fire, now, overlap=overlap, retry=retry)
+        move = run_now(desk.places, known, now, overlap=overlap, fire=fire, retry=retry)
         previous = ops.get(prefix, prefix=True, limit=1)
         reply = await desk.client.txn(move.compare, move.ops, [previous])
         answer = reply.replies[0]

@@ -13,6 +13,7 @@ import msgspec
 from attrs import evolve, frozen
 
 from coord.errors import Refused
+from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.relative_time import resolve_relative
 from coord.workers.schedules.owed import (
@@ -371,3 +372,6 @@ def _ripe(schedule: Schedule, state: ScheduleState, now_unix_ms: int) -> list[in
             break
         ripe.append(due)
     return ripe
+
+
+add_old_names(__name__)
