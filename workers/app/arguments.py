@@ -148,6 +148,8 @@ class Signature:
         self, name: str, function: Callable[..., object], flow_class: FlowClass | None = None
     ) -> None:
         self._name = name
+        self.doc = (inspect.getdoc(function) or "") if inspect.isroutine(function) else ""
+        """The docstring of the function."""
         found = signature_of(function)
         self._hints = Hints(name, function, found)
         parameters = list(found.parameters.values())

@@ -18,6 +18,8 @@ from coord.workers.app.function import JobType
 from coord.workers.app.published import options_from, signature_from
 from coord.workers.app.rounding import leaves, rounded_numbers, rounding_warning
 from coord.workers.app.runnable import Runnable
+from coord.workers.app.schema_check import schema_fault
+from coord.workers.app.schemas import Schema, schema_of
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import ENCRYPTED, SEAL, split_encoded
@@ -47,6 +49,14 @@ class _Declaration:
     missing_options: Collection[str] = ()
     misses_key: bool = False
     needs_app: bool = False
+    published_schema: str = ""
+
+    def check(self, name: str, args: Mapping[str, object], unseen: Collection[str]) -> None:
+        self.signature.check(args, unseen)
+        schemas = msgspec.json.decode(self.published_schema or "{}").get("properties", {})
+        for arg, value in args.items():
+            if fault := schema_fault(schemas.get(arg, {}), value):
+                raise BadArguments(f"{name}: argument {arg!r}: {fault}")
 
     def warning(self, args: Mapping[str, object]) -> str:
         lacks = [f"its option {each} is not applied" for each in self.missing_options]
@@ -85,6 +95,22 @@ class Catalog:
     def signature(self, name: str) -> Signature | None:
         """Return the newest signature of a function; None if it is unknown."""
         return next((each.signature for each in self._versions(name)), None)
+
+    def schema(self, name: str) -> Schema | None:
+        """Return the newest JSON Schema of a function's arguments; None if it is unknown."""
+        if (found := next(self._versions(name), None)) is None:
+            return None
+        if found.published_schema:
+            return msgspec.json.decode(found.published_schema, type=Schema)
+        # Shapes tell no defaults, and those of encrypted arguments are as secret as their values.
+        is_open = bool(self.app and self.app.find(name)) and not self.encrypts(name)
+        return schema_of(found.signature, with_defaults=is_open)
+
+    def encrypts(self, name: str) -> bool:
+        """Tell whether the application of a function encrypts its arguments."""
+        if codecs := self.codecs(name):
+            return any(each.startswith(ENCRYPTED) for each in codecs.names)
+        return next((each.misses_key for each in self._versions(name)), False)
 
     def codecs(self, name: str) -> Codecs | None:
         """Return the codecs for the arguments of a function, if they are at hand."""
@@ -192,7 +218,7 @@ class Catalog:
         faults = []
         for each in self._versions(name):
             try:
-                each.signature.check(args, unseen)
+                each.check(name, args, unseen)
             except BadArguments as error:
                 faults.append(error)
             else:
@@ -216,6 +242,7 @@ class Catalog:
                     missing,
                     any(each.startswith(ENCRYPTED) for each in parameters.codecs),
                     parameters.requires_seal,
+                    parameters.schema,
                 )
 
 

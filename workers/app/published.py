@@ -9,6 +9,7 @@ import msgspec
 
 from coord.errors import Misuse
 from coord.workers.app.arguments import Signature
+from coord.workers.app.schemas import json_text, schema_of
 from coord.workers.app.shapes import ANY, shape_of, type_of
 from coord.workers.jobs.encoded import ENCRYPTED
 from coord.workers.jobs.functions import Parameters
@@ -19,7 +20,7 @@ _IN_CODE = "in code"  # in place of a unique key that only the application can c
 
 
 def with_declaration(found: Parameters, options: JobOptions, signature: Signature) -> Parameters:
-    """Return parameters with the options that differ from the defaults, and their shapes."""
+    """Return parameters with the options that differ from the defaults, shapes and schema."""
     defaults = JobOptions()
     every = attrs.asdict(options, recurse=False)
     own = {name: value for name, value in every.items() if value != getattr(defaults, name)}
@@ -32,7 +33,8 @@ def with_declaration(found: Parameters, options: JobOptions, signature: Signatur
         for name, shape in shapes.items()
         if shape != ANY and len(_json(shape)) <= SHAPE_BYTES_MAX
     }
-    return msgspec.structs.replace(found, options=_json(own), shapes=_json(shapes))
+    schema = json_text(schema_of(signature, with_defaults=not is_secret))
+    return msgspec.structs.replace(found, options=_json(own), shapes=_json(shapes), schema=schema)
 
 
 @functools.lru_cache(maxsize=1024)

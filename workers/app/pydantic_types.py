@@ -3,6 +3,7 @@
 import dataclasses
 import functools
 import inspect
+import re
 import sys
 import typing
 from collections.abc import Callable
@@ -11,6 +12,10 @@ from typing import Any
 import msgspec
 
 _DECODING = frozenset({"Json", "EncodedBytes", "EncodedStr"})  # fields that Pydantic decodes
+_MENDING = re.compile(
+    r"function-(before|wrap|plain)|validat\w+_(alias|by_name)|populate_by_name|strip_whitespace"
+    r"|to_(lower|upper)|coerce_numbers|on_error|'custom_init': True|'type': '(json|chain)'"
+)
 _SCALARS = frozenset({type(None), bool, int, float, str})
 
 
@@ -44,6 +49,11 @@ class Validator:
             raise msgspec.ValidationError(
                 "; ".join(map(_error_text, faults)) or str(error)
             ) from None
+
+    @property
+    def may_mend(self) -> bool:
+        """Whether it may accept values that its JSON schema refuses."""
+        return _MENDING.search(repr(self._adapter.core_schema)) is not None
 
     def schema(self) -> object:
         """Return the JSON schema of the type; raises if it has none."""

@@ -37,6 +37,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         journal_format: the latest format of journals that its worker reads.
         requires_seal: whether it runs only sealed calls.
         unprotected: the protections that are off in its application; 0.4.0 names none.
+        schema: its arguments as JSON Schema; "" if unknown. See `coord.workers.app.schemas`.
     """
 
     required: tuple[str, ...] = ()
@@ -51,6 +52,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     journal_format: int = 1
     requires_seal: bool = False
     unprotected: tuple[str, ...] = ()
+    schema: str = ""
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""
@@ -147,10 +149,10 @@ def last_functions_key(places: KeyLayout, application: str = "") -> bytes:
 def encode_functions(known: KnownFunctions) -> bytes:
     """Return an encoded record; the same functions always give the same bytes.
 
-    With thousands of functions, first the shapes and then the options are left out to make it fit.
+    With thousands of functions, schemas, shapes and options are left out in turn to make it fit.
     """
     value = msgspec.json.encode(known, order="deterministic")
-    for detail in ("shapes", "options"):
+    for detail in ("schema", "shapes", "options"):
         if len(value) > VALUE_BYTES_MAX // 2:
             less = {name: replace(each, **{detail: ""}) for name, each in known.functions.items()}
             # They are those of the application, so one function is enough to tell them.

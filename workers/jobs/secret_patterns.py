@@ -12,11 +12,20 @@ _URL_PASSWORD = re.compile(r'(://[^\s/:"]*:)(?:(?!",)[^\s/])+@')  # not across t
 _QUERY_SECRET = re.compile(
     rf"""([?&][\w.-]{{0,40}}(?:{_SECRET.pattern})=)[^\s&#'"]+""", re.IGNORECASE
 )
+_QUANTITY = re.compile(
+    r"tokens|usage|length|limit|budget|expir|(\b|_)(count|max|min|ttl|ms|seconds|days)(\b|_)",
+    re.IGNORECASE,
+)
 
 
 def mentions_secret(text: str) -> bool:
     """Whether a text contains a word such as "password"."""
     return _SECRET.search(text) is not None
+
+
+def is_quantity(name: str) -> bool:
+    """Whether a number of this name only measures something, as "max_tokens" does."""
+    return _QUANTITY.search(name) is not None
 
 
 def hide_url_secrets(text: str) -> str:

@@ -1,21 +1,21 @@
 """Hides values that look secret, and shortens long ones, before users' data is shown."""
 
-import re
 from enum import IntEnum
 from typing import Any
 
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.job import plain_value
-from coord.workers.jobs.secret_patterns import HIDDEN, hide_url_secrets, mentions_secret
+from coord.workers.jobs.secret_patterns import (
+    HIDDEN,
+    hide_url_secrets,
+    is_quantity,
+    mentions_secret,
+)
 from coord.workers.reconcile.merge import same
 
 TEXT_CHARS_MAX = 2_000
 PARTS_MAX = 100  # elements shown of a list or an object
-_QUANTITY = re.compile(
-    r"tokens|usage|length|limit|budget|expir|(\b|_)(count|max|min|ttl|ms|seconds|days)(\b|_)",
-    re.IGNORECASE,
-)
 
 
 class _Secrecy(IntEnum):
@@ -28,7 +28,7 @@ class _Secrecy(IntEnum):
     def under(self, name: object) -> "_Secrecy":
         if not mentions_secret(str(name)):
             return self
-        return max(self, _Secrecy.TEXTS if _QUANTITY.search(str(name)) else _Secrecy.ALL)
+        return max(self, _Secrecy.TEXTS if is_quantity(str(name)) else _Secrecy.ALL)
 
 
 def redacted(value: object, *, full: bool = False) -> Any:

@@ -38,6 +38,7 @@ VALUES = [
 EXACT = [
     int, float, str, bytes, bool, date, datetime, Path, Colour, Tree, Any, int | None, list[int],
     tuple[str, ...], dict[str, int], Literal["red", 1], Colour | None, Tree | list[int] | None,
+    Annotated[int, msgspec.Meta(ge=0)],
 ]  # fmt: skip
 
 
@@ -61,7 +62,7 @@ def _accepted(catalog: Catalog) -> set[str]:
     return found
 
 
-@pytest.mark.parametrize("hint", [*EXACT, Point, Annotated[int, msgspec.Meta(ge=0)]], ids=str)
+@pytest.mark.parametrize("hint", [*EXACT, Point], ids=str)
 def test_a_published_type_accepts_what_the_real_one_does(hint):
     app, known = _release(hint)
     real, published = _accepted(Catalog(app)), _accepted(Catalog(None, [known]))
