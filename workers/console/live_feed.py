@@ -5,11 +5,15 @@ one watch. It is open before the notification is sent, so no change is missed. A
 closed and opened again later, so a busy cluster does not send every change.
 
 A watch without events does not show that the cluster is lost. So after a time without events, the
-feed sends a request.
+feed sends a request. A user who may not watch all keys of a topic is notified after each of these.
+
+Pages ask for the last notification with short requests, so a watch outlasts its last listener.
 """
 
 import asyncio
+import secrets
 from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
 
 import msgspec
 from attrs import define, field
@@ -18,6 +22,7 @@ from coord.diagnostics.members import leader_text
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.reader import read_members
 
@@ -26,6 +31,7 @@ BUSY_INTERVAL_S = 1.0  # the same, for topics that a busy cluster changes all th
 BUSY = ("all", "jobs")
 QUIET_S = 2.0  # time without events after which a request is sent
 ANSWER_S = 2.0  # timeout of that request
+LINGER_S = 5.0  # for so long a topic is watched without a listener
 LISTENERS_MAX = 10_000
 LOG_IN = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 TOPICS: dict[str, Callable[[KeyLayout], bytes]] = {
@@ -48,32 +54,35 @@ class Notification(msgspec.Struct, frozen=True):
         number: counts the notifications of a topic.
         lost: why changes cannot be followed; "" if they can.
         log_in: whether the reason is that the user must log in.
+        watch: differs whenever `number` is counted anew, as by another console.
     """
 
     number: int = 0
     lost: str = ""
     log_in: bool = False
+    watch: str = ""
 
 
 @define
 class Topic:
     """The last notification of a topic, and those who wait for the next one."""
 
-    last: Notification = field(factory=Notification)
+    last: Notification = field(factory=lambda: Notification(watch=secrets.token_hex(8)))
     listeners: set[asyncio.Event] = field(factory=set)
     watching: asyncio.Task[None] | None = None
+    lingering: asyncio.TimerHandle | None = None
 
     def notify(self, lost: str = "", *, log_in: bool = False) -> None:
         """Notify all listeners of a change, or once of the loss of the cluster."""
         if lost and lost == self.last.lost:
             return
-        self.last = Notification(self.last.number + 1, lost, log_in)
+        self.last = Notification(self.last.number + 1, lost, log_in, self.last.watch)
         for listener in self.listeners:
             listener.set()
 
 
 class LiveFeed:
-    """The notifications for one user. Topics without listeners are not watched."""
+    """The notifications for one user. Topics that nobody asks for are not watched."""
 
     def __init__(self, store: JobStore) -> None:
         self._store = store
@@ -99,6 +108,8 @@ class LiveFeed:
         topic = self._topics.setdefault(name, Topic())
         changed = asyncio.Event()
         topic.listeners.add(changed)
+        if topic.lingering is not None:
+            topic.lingering.cancel()
         if topic.watching is None:
             topic.watching = asyncio.create_task(self._watch(topic, name), name=f"console {name}")
         try:
@@ -111,34 +122,58 @@ class LiveFeed:
         finally:
             topic.listeners.discard(changed)
             if not topic.listeners:
-                del self._topics[name]
-                topic.watching.cancel()
+                topic.lingering = asyncio.get_running_loop().call_later(LINGER_S, self._drop, name)
+                if self._stopping:
+                    self._drop(name)
+
+    async def last(self, name: str) -> Notification:
+        """Return the last notification of a topic; raise like `listen`."""
+        try:
+            async with asyncio.timeout(2 * ANSWER_S), aclosing(self.listen(name)) as notifications:
+                return await anext(notifications, Notification(lost="the session has ended"))
+        except TimeoutError:
+            return Notification(lost="no member can be reached")
 
     def stop(self) -> None:
         """End the iteration of all listeners."""
         self._stopping = True
-        for topic in self._topics.values():
+        for name, topic in list(self._topics.items()):
             topic.notify()
+            if not topic.listeners:
+                self._drop(name)
+
+    def _drop(self, name: str) -> None:
+        topic = self._topics.pop(name)
+        for each in (topic.watching, topic.lingering):
+            if each is not None:
+                each.cancel()
 
     async def _watch(self, topic: Topic, name: str) -> None:
-        prefix = TOPICS[name](self._store.places)
-        interval_s = BUSY_INTERVAL_S if name in BUSY else INTERVAL_S
-        clock = asyncio.get_running_loop().time
         while True:
             try:
-                async with self._store.client.watch(prefix, prefix=True) as watch:
-                    if topic.last.lost or not topic.last.number:
-                        await self._ask()  # a member without a quorum still opens watches
-                    topic.notify()  # the watch covers all changes after what pages read now
-                    notified_s = clock()
-                    await self._change(watch, of_all=name == "all")
-                await asyncio.sleep(notified_s + interval_s - clock())
+                with if_permitted():
+                    await self._follow_once(topic, name)
+                    continue
+                await self._ask()
+                topic.notify()  # anything may have changed
+                await asyncio.sleep(QUIET_S)
             except (CoordError, TimeoutError) as error:
                 code = error.code if isinstance(error, CoordError) else None
                 if code is not ErrorCode.COMPACTED:
                     why = str(error) or "the cluster does not answer"
                     topic.notify(lost=why, log_in=code in LOG_IN)
                 await asyncio.sleep(INTERVAL_S)
+
+    async def _follow_once(self, topic: Topic, name: str) -> None:
+        """Notify, and return after the next change."""
+        clock = asyncio.get_running_loop().time
+        async with self._store.client.watch(TOPICS[name](self._store.places), prefix=True) as watch:
+            if topic.last.lost or not topic.last.number:
+                await self._ask()  # a member without a quorum still opens watches
+            topic.notify()  # the watch covers all changes after what pages read now
+            next_s = clock() + (BUSY_INTERVAL_S if name in BUSY else INTERVAL_S)
+            await self._change(watch, of_all=name == "all")
+        await asyncio.sleep(next_s - clock())
 
     async def _change(self, watch: Following, *, of_all: bool) -> None:
         """Wait for a change; with `of_all` also of the members, which no watch shows.
@@ -159,7 +194,8 @@ class LiveFeed:
 
     async def _ask(self) -> None:
         async with asyncio.timeout(ANSWER_S):
-            await self._store.client.get(self._store.places.steward, limit=1)
+            with if_permitted():  # a refusal is an answer too
+                await self._store.client.get(self._store.places.steward, limit=1)
 
     async def _members_changed(self) -> bool:
         """Whether the leader, or the members that answer, have changed since the last call."""

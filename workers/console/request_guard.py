@@ -29,6 +29,7 @@ SECURITY_HEADERS = {
     "x-content-type-options": "nosniff",
     "x-frame-options": "DENY",
 }
+OWN_HEADER = "x-coord-console"  # by which pages tell the console's answers from those of a proxy
 _NEEDS_JSON = "a change must have the content-type application/json"
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -70,6 +71,7 @@ class RequestGuard:
                 headers = MutableHeaders(scope=message)
                 for name, value in SECURITY_HEADERS.items():
                     headers[name] = value
+                headers[OWN_HEADER] = "1"
                 is_page = not path.startswith("/api/")
                 headers.setdefault("cache-control", "no-cache" if is_page else "no-store")
             await send(message)

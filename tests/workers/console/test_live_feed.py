@@ -9,7 +9,7 @@ import pytest
 from coord.client.ops import Text
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import RangeReply
-from coord.testing.local import LocalClient, LocalCluster, in_loop
+from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.store import JobStore
 
 pytest.importorskip("starlette")
@@ -87,3 +87,29 @@ async def test_listening_ends_with_the_console() -> None:
     await anext(listening)
     feed.stop()
     assert len([each async for each in listening]) <= 1
+
+
+@in_loop
+async def test_short_requests_share_a_watch_that_ends_after_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    client = LocalCluster().client()
+    feed = live_feed.LiveFeed(JobStore(client))
+    first = await feed.last("schedules")
+    assert await feed.last("schedules") == first
+    monkeypatch.setattr(live_feed, "LINGER_S", 0)
+    await feed.last("schedules")
+    await settle()
+    assert (await feed.last("schedules")).watch != first.watch
+
+
+@in_loop
+async def test_a_user_who_may_not_watch_is_notified_regularly_and_of_no_outage() -> None:
+    def refuse(*_: object, **__: object) -> Any:
+        raise error_from(ErrorCode.PERMISSION_DENIED)
+
+    client = LocalCluster().client()
+    client.watch = refuse  # type: ignore[method-assign]
+    listening = live_feed.LiveFeed(JobStore(client)).listen("jobs")
+    assert [(await anext(listening)).lost for _ in range(3)] == ["", "", ""]
+    await listening.aclose()
