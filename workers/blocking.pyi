@@ -44,7 +44,7 @@ from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.manual_runs import Day
 from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
-from coord.workers.schedules.store import Listed
+from coord.workers.schedules.store import Listed, Preview
 
 class ActivityLog:
     """The log of one space."""
@@ -375,6 +375,7 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revision: int | None = ...,
+        next_period: bool = ...,
         **settings: Any,
     ) -> int:
         """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`."""
@@ -386,12 +387,21 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revision: int | None = ...,
+        next_period: bool = ...,
     ) -> int:
-        """Store what `change` makes of the current schedule, or of None; otherwise like `set`."""
+        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`."""
+    def preview(self, old: Schedule | None, new: Schedule, *, next_period: bool = ...) -> Preview:
+        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
     def drift(self, name: str = ...) -> dict[str, Drift]:
         """Return how the schedules that code or files declare differ from these, by name."""
-    def pause(self, name: str, *, by: str = ..., why: str = ...) -> int:
+    def pause(self, name: str, *, until: Day | None = ..., by: str = ..., why: str = ...) -> int:
         """Stop a schedule until it is resumed; jobs already enqueued continue."""
+    def skip(self, name: str, *, due: Day | None = ..., by: str = ..., why: str = ...) -> int:
+        """Leave out the next due time, or the one given as a time or as the day that has only it."""
+    def unskip(self, name: str, *, by: str = ..., why: str = ...) -> int:
+        """Take back the skips of all due times to come; return the current revision."""
+    def expire(self) -> tuple[str, ...]:
+        """Delete the schedules whose `forget_after` has passed, and return their names."""
     def resume(
         self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
     ) -> int:

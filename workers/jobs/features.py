@@ -33,6 +33,7 @@ class Feature(Enum):
     # Since 0.5.0.
     LIMIT_COSTS = "limit-costs"  #: jobs have costs in limits, and limits have pauses
     REPAIRS = "repairs"  #: pipelines keep going, skip and time out; schedules owe due times
+    PUSHES = "pushes"  #: schedules have titles and gaps, expire, and run at a role's request
 
 
 def announcing(places: KeyLayout, worker: str, lease: int) -> list[Put]:

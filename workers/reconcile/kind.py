@@ -20,6 +20,8 @@ class Kind(ABC, Generic[T]):
     """How the definitions of one kind are stored, taken apart and written."""
 
     name: ClassVar[str]
+    untold: ClassVar[frozenset[str]] = frozenset()
+    """Switches that are no difference worth telling."""
     switches: ClassVar[frozenset[str]] = frozenset()
     """Fields, such as a pause, whose edit does not keep a definition that has left its source."""
 

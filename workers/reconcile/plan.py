@@ -95,7 +95,7 @@ def drift_of(
     kind: Kind[T], source: str, stored: T | None, declared: T | None, conflicts: Collection[str]
 ) -> Drift:
     """Return how two versions differ; a conflict is over once they agree on its field."""
-    edits = _compare(kind, stored, declared)
+    edits = tuple(it for it in _compare(kind, stored, declared) if it.field not in kind.untold)
     return Drift(source, edits, tuple(each.field for each in edits if each.field in conflicts))
 
 

@@ -2,6 +2,8 @@
 
 schedule, checks, keys  a schedule, its validation, and its keys
 times, calendar         the due times of a rule (no I/O)
+gaps, periods, repeats  skips and pauses until a time; edits that would send twice (no I/O)
+expiry                  deletes a schedule after its last run
 store, edits            `ScheduleStore`, and edits with their history
 plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision

@@ -9,16 +9,30 @@ import warnings
 import zlib
 from datetime import date, timedelta
 from functools import lru_cache
+from typing import Literal
 
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
 
 EXCLUDED_MAX = 1_000
+GAPS_MAX = 100
 HOLIDAY_YEARS = range(2000, 2100)
 _FIRST_DAY = date(HOLIDAY_YEARS.start, 1, 1)
 _DAYS = (date(HOLIDAY_YEARS.stop, 1, 1) - _FIRST_DAY).days
 _SATURDAY = 5
+
+
+class Gap(msgspec.Struct, frozen=True):
+    """A period without due times, with both its ends: a skip, or a pause until a time."""
+
+    kind: Literal["skip", "pause"]
+    first_unix_ms: int
+    last_unix_ms: int
+
+    def covers(self, unix_ms: int) -> bool:
+        """Tell whether a time is within it."""
+        return self.first_unix_ms <= unix_ms <= self.last_unix_ms
 
 
 class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -32,6 +46,8 @@ class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         working_days: leave out weekends: those of the region in `holidays`, else Saturday and
             Sunday.
         days_off: what was looked up for `holidays`, as a compressed bitmap; set when it is saved.
+        gaps: what `skip` and `pause(until=...)` leave out. Programs of 0.4.0 cannot read a calendar
+            with gaps, so none can lose them in an edit.
     """
 
     first_day: date | None = None
@@ -40,6 +56,7 @@ class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     holidays: str = ""
     working_days: bool = False
     days_off: str = ""
+    gaps: tuple[Gap, ...] = ()
 
     def includes(self, day: date) -> bool:
         """Tell whether a rule may be due on a day."""
@@ -78,6 +95,8 @@ def check_calendar(calendar: Calendar) -> None:
         raise _invalid(f"last_day {calendar.last_day} is before first_day {calendar.first_day}")
     if len(calendar.exclude) > EXCLUDED_MAX:
         raise _invalid(f"exclude has {len(calendar.exclude)} days; {EXCLUDED_MAX} are allowed")
+    if len(calendar.gaps) > GAPS_MAX:
+        raise _invalid("too many due times are skipped; pause until a time instead")
     if calendar.holidays:
         _bitmap(calendar.days_off or _look_up(calendar.holidays, calendar.working_days))
 

@@ -33,6 +33,8 @@ from coord.workers.schedules.times import CRON_FIELDS, check_line, find_zone
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
 NOTE_CHARS_MAX = 1_000
+TITLE_CHARS_MAX = 200
+DESCRIPTION_CHARS_MAX = 2_000
 JOB_BYTES_MAX = 32 * 1024  # several are enqueued in one transaction; store larger data elsewhere
 KEEP_RUNS_MAX = 10_000
 REMEMBERED = 16_384
@@ -68,6 +70,13 @@ def check_schedule(schedule: Schedule) -> None:
     _within("jitter_ms", schedule.jitter_ms, 0, YEAR_MS)
     _within("expires_ms", schedule.expires_ms, 0, 10 * YEAR_MS)
     _within("keep_runs", schedule.keep_runs, FIRINGS_KEPT, KEEP_RUNS_MAX)
+    _within("forget_after_ms", schedule.forget_after_ms, 0, 10 * YEAR_MS)
+    _within("characters of title", len(schedule.title), 0, TITLE_CHARS_MAX)
+    _within("characters of description", len(schedule.description), 0, DESCRIPTION_CHARS_MAX)
+    if "\n" in schedule.title:
+        raise error_from(
+            ErrorCode.INVALID_OPTION, "a title is one line; give the rest as description"
+        )
     plain_params(schedule.params)
     for kind, text in schedule.deadlines.items():
         parse_relative(kind, text)

@@ -35,6 +35,7 @@ from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State as JobState
 from coord.workers.jobs.transitions import Move, ask_to_end
@@ -43,6 +44,7 @@ from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
 from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.expiry import expiring, expiry_unix_ms
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     active_job,
@@ -51,6 +53,7 @@ from coord.workers.schedules.firing import (
     skip_events,
     take,
 )
+from coord.workers.schedules.gaps import paused_until
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.repairs import continuing
@@ -59,6 +62,7 @@ from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, make_moves
 
 AGAIN_MS = 100  # after a refused step, usually because of a concurrent edit
+EXPIRY_CHECK_MS_MIN = 1_000
 PART = 64  # schedules decided at once, in a few milliseconds
 AT_ONCE = 16  # such parts being sent at the same time
 AT_ONCE_SMALL = 2  # with few due schedules; those due next are then sent together
@@ -154,6 +158,7 @@ class _Scheduler:
                 assert known.state is not None
                 self._cache.remember(known)
                 self._plan_next_check(known.schedule, known.state)
+                await self._expire(known)
             else:
                 taken.append(step[0])
                 moves.append(step[1])
@@ -297,8 +302,33 @@ class _Scheduler:
 
     def _plan_next_check(self, schedule: Schedule, state: ScheduleState) -> None:
         wake = wake_unix_ms(schedule, state)
+        now = self._timer.now_unix_ms()
+        if wake is None and schedule.forget_after_ms and not schedule.paused:
+            wake = now + max(schedule.forget_after_ms, EXPIRY_CHECK_MS_MIN)
+        if state.owed:  # it waits for the end of a pause, if there is one
+            wake = paused_until(schedule.rule, now) or wake
         if wake is not None:
             self._check_at(schedule.name, wake)
+
+    async def _expire(self, known: ScheduleSnapshot) -> None:
+        """Delete a schedule whose time is over, or plan a check for that time."""
+        term, name = self._term, known.schedule.name
+        if not known.schedule.forget_after_ms:
+            return
+        site = Site(term.client, term.places, self._timer, self._leases)
+        if (at_unix_ms := await expiry_unix_ms(site, known)) is None:
+            return
+        if at_unix_ms > self._timer.now_unix_ms():
+            self._check_at(name, at_unix_ms)
+            return
+        with if_permitted():
+            await make_moves(term, [expiring(self._places, known)])
+            self._cache.forget(name)
+            return
+        log.warning(
+            "expired, but this role may not delete it; run `coord schedule expire`", schedule=name
+        )
+        self._agenda.drop(name)
 
     def _check_at(self, name: str, unix_ms: int) -> None:
         """Check a schedule at a time, unless it was removed or is on the agenda for earlier."""

@@ -11,7 +11,7 @@ import msgspec
 from attrs import evolve, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Refused, error_from
 from coord.process.user import this_person
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
@@ -35,12 +35,16 @@ from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.firing import edit_skip_event
+from coord.workers.schedules.gaps import gaps_of
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import after_edit
+from coord.workers.schedules.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
+from coord.workers.schedules.runs import read_firings
 from coord.workers.schedules.schedule import (
     Edit,
     Overlap,
     Schedule,
+    ScheduleState,
     decode,
     encode,
 )
@@ -150,6 +154,31 @@ class EditContext:
             )
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline)
+        if uses := _newer_than_0_4(new) - (_newer_than_0_4(old) if old else set()):
+            await Features(self.client, self.places.space).require(
+                Feature.PUSHES, f"a schedule with {min(uses)}"
+            )
+        for warning in await self.warnings(old, new):
+            log.warning("schedule %s: %s", new.name, warning)
+
+    async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:
+        """Return what an edit would send against the likely intention of its author."""
+        if old is None:
+            return []
+        repeat = await self.repeat(old, new)
+        lost = lost_skips(old.rule, new.rule, self.timer.now_unix_ms())
+        return [repeat.warning, *lost] if repeat else lost
+
+    async def repeat(self, old: Schedule | None, new: Schedule) -> Repeat | None:
+        """Return how an edit would repeat a run of the present period; None if it would not."""
+        if old is None or old.rule == new.rule:
+            return None
+        kept = only(await self.client.get(self.places.state(old.name)))
+        state = decode_state(kept.value, old.rule) if kept else None
+        after = state.firings - RUNS_COMPARED if state else 0
+        fired = await read_firings(self.client, self.places, old.name, after)
+        firings = (each.firing for each in fired)
+        return repeat_of(old.rule, new.rule, firings, self.timer.now_unix_ms())
 
     async def undo(
         self, name: str, to: int | None, by: str, why: str, revision: int | None = None
@@ -203,6 +232,8 @@ class EditContext:
             )
             check_schedule(new)
         before = decode_state(kept.value, old.rule if old else None) if kept else None
+        if signed.what == "skip" and old and new and before:
+            _check_in_time(old, new, before)
         state = after_edit(old, before, new, now)
         edit = Edit(
             what=signed.what,
@@ -243,6 +274,23 @@ class EditContext:
                 return [step]
         log.warning("%s; no event can tell of this", event)
         return []
+
+
+def _newer_than_0_4(schedule: Schedule) -> set[str]:
+    used = {
+        "a title or description": schedule.title or schedule.description,
+        "a skip or a pause until a time": gaps_of(schedule.rule),
+        "forget_after": schedule.forget_after_ms,
+    }
+    return {what for what, value in used.items() if value}
+
+
+def _check_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:
+    """Refuse to skip a due time that the steward has decided since the skip was asked for."""
+    for gap in {*gaps_of(new.rule)} - {*gaps_of(old.rule)}:
+        due = next_due(old.rule, gap.first_unix_ms - 1)
+        if due and gap.covers(due) and due <= state.settled_unix_ms:
+            raise Refused(f"schedule {old.name} has just been due; nothing was skipped")
 
 
 def there(schedule: Schedule | None, name: str) -> Schedule:

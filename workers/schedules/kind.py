@@ -34,7 +34,8 @@ class ScheduleKind(Kind[Schedule]):
     """The fields of a schedule are its settings, with one for each argument: "args.to"."""
 
     name: ClassVar[str] = "schedule"
-    switches: ClassVar[frozenset[str]] = frozenset({"paused"})
+    switches: ClassVar[frozenset[str]] = frozenset({"paused", "gaps"})
+    untold: ClassVar[frozenset[str]] = frozenset({"gaps"})
     desk: EditContext
     catalog: Catalog = Factory(Catalog)
 

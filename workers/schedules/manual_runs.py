@@ -195,7 +195,7 @@ async def _warn_if_no_repair(desk: EditContext, known: ScheduleSnapshot, now_uni
             )
 
 
-def _span(day: Day, zone: str) -> tuple[int, int]:
+def span(day: Day, zone: str) -> tuple[int, int]:
     """Return the first and the last millisecond of a day or time."""
     text = day.isoformat() if isinstance(day, date) else str(day).strip()
     first = parse_time(text, zone)
@@ -210,7 +210,7 @@ async def _only_interval(
     desk: EditContext, schedule: Schedule, day: Day, now_unix_ms: int
 ) -> tuple[int, int]:
     rule, about = schedule.rule, f"schedule {schedule.name!r}"
-    first, last = _span(day, rule.zone)
+    first, last = span(day, rule.zone)
     after, firings = max(first - 1, 0), await read_firings(desk.client, desk.places, schedule.name)
     starts = (await _timeline(desk, schedule, firings)).interval_starts(after, last, 2)
     # A day may have been added to the rule afterwards, in order to run it.
@@ -269,8 +269,8 @@ class BackfillRequest:
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
     """Return the two times of a request that includes `first` and `last`; today ends now."""
-    start, end = (now_unix_ms, now_unix_ms) if last is None else _span(last, zone)
-    return max(_span(first, zone)[0] - 1, 0), max(start, min(end, now_unix_ms))
+    start, end = (now_unix_ms, now_unix_ms) if last is None else span(last, zone)
+    return max(span(first, zone)[0] - 1, 0), max(start, min(end, now_unix_ms))
 
 
 async def select_dues(

@@ -16,6 +16,7 @@ from coord.errors import Refused
 from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.schedules.gaps import agree_until, paused_until
 from coord.workers.schedules.owed import (
     SPANS_MAX,
     first_owed,
@@ -106,7 +107,7 @@ def _regular(
     *,
     may_owe: bool,
 ) -> Plan | None:
-    if schedule.paused:
+    if schedule.paused or (state.owed and paused_until(schedule.rule, now_unix_ms)):
         return None
     if state.owed and (standing is None or schedule.overlap is Overlap.ALLOW):
         after = msgspec.structs.replace(without_first(state), asked_to_end="", skipped_in_a_row=0)
@@ -168,6 +169,8 @@ def after_edit(
         return ScheduleState(settled_unix_ms=now_unix_ms)
     was, will_be = old is not None and not old.paused, new is not None and not new.paused
     state = _without_unwanted(state, new)
+    if old and new and _changes_only_gaps(old, new, state, now_unix_ms):
+        return _join_intervals(state, old.rule, new.rule) if state.firings else state
     missed = state.missed
     if old is not None and new is not None and old.overlap is Overlap.QUEUE_ALL:
         if old.rule == new.rule and new.overlap is Overlap.QUEUE_ALL:
@@ -187,6 +190,22 @@ def after_edit(
         return state
     has_intervals = state.firings or state.owed or old.overlap is Overlap.QUEUE_ALL
     return _join_intervals(state, old.rule, new.rule) if has_intervals else state
+
+
+def _changes_only_gaps(
+    old: Schedule, new: Schedule, state: ScheduleState, now_unix_ms: int
+) -> bool:
+    """Tell whether an edit is a skip or the like, which must not cost a due time that is late."""
+    is_alike = old.rule != new.rule and (old.paused, old.overlap) == (new.paused, new.overlap)
+    is_pausing = paused_until(new.rule, now_unix_ms) not in (
+        None,
+        paused_until(old.rule, now_unix_ms),
+    )
+    return (
+        is_alike
+        and not is_pausing
+        and agree_until(old.rule, new.rule, state.settled_unix_ms, now_unix_ms)
+    )
 
 
 def _without_unwanted(state: ScheduleState, new: Schedule | None) -> ScheduleState:

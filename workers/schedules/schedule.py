@@ -174,6 +174,10 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True, metaclass=Aliase
             duration after the due time, such as "90m" or a timedelta; "" for none.
         finish_by: likewise, the deadline by which it must have succeeded.
         keep_runs: how many runs its history has, in addition to those of backfills.
+        title: what people call it, in any script; one line.
+        description: a longer text for people.
+        forget_after_ms: so long after its last due time has run with success, the schedule is
+            deleted with its history; 0 for never.
     """
 
     name: str
@@ -197,7 +201,11 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True, metaclass=Aliase
     start_by: str = ""
     finish_by: str = ""
     keep_runs: int = KEEP_RUNS
+    title: str = ""
+    description: str = ""
+    forget_after_ms: int = 0
     if TYPE_CHECKING:
+        forget_after: Duration = ALIAS
         catch_up_window: Duration = ALIAS
         jitter: Duration = ALIAS
         expires_after: Duration = ALIAS
@@ -402,7 +410,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     """One edit, as stored in the history.
 
     Attributes:
-        what: "set", "pause", "resume", "remove", "undo".
+        what: "set", "pause", "resume", "skip", "unskip", "remove", "undo".
         schedule: the schedule afterwards; None if it was removed.
         by: who made it.
         why: the reason they gave.
@@ -466,7 +474,8 @@ def encode(kept: Kept) -> bytes:
 
 def rule_header(rule: Rule) -> str:
     """Return a rule for the header of a job; a calendar may be large, and is only hinted at."""
-    short = rule if rule.calendar is None else msgspec.structs.replace(rule, calendar=Calendar())
+    has_days = rule.calendar and rule.calendar != Calendar(gaps=rule.calendar.gaps)
+    short = msgspec.structs.replace(rule, calendar=Calendar() if has_days else None)
     return _json.encode(short).decode()
 
 

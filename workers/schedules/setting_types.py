@@ -14,6 +14,9 @@ from coord.workers.schedules.schedule import CatchUp, Overlap
 class ScheduleSettings(TypedDict, total=False):
     """All settings of a schedule except for when it is due and what it starts."""
 
+    title: str
+    description: str
+
     anchor: datetime | str
     calendar: Calendar | Mapping[str, object] | None
     first_day: date | str | None
@@ -36,6 +39,8 @@ class ScheduleSettings(TypedDict, total=False):
     start_by: Duration | time | str
     finish_by: Duration | time | str
     keep_runs: int
+    forget_after: Duration
+    forget_after_ms: int
 
     queue: str
     priority: int

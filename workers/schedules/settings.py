@@ -158,7 +158,7 @@ def stated_settings(schedule: Schedule, catalog: Catalog) -> dict[str, Any]:
         except Misuse:  # its declaration no longer fits, so every option has to be stated
             defaults = {name: defaults[name] for name in defaults if name not in JOB_OPTIONS}
     found = settings_of(schedule)
-    del found["days_off"]
+    del found["days_off"], found["gaps"]
     return {name: value for name, value in found.items() if defaults.get(name, ...) != value}
 
 
@@ -182,6 +182,8 @@ def _parts(name: str, given: object) -> dict[str, Any]:
     except msgspec.ValidationError as error:
         raise _within(name, error) from None
     parts = _rule_settings(value) if name == "rule" else asdict(value or Calendar())
+    if not parts["gaps"]:  # a new rule or calendar takes back no skip
+        del parts["gaps"]
     if not isinstance(given, dict):
         return parts
     stated = {str(each).lower().removesuffix("_unix_ms") for each in given}

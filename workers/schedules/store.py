@@ -16,6 +16,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
+from coord.errors import Refused
 from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply
 from coord.recipes.errors import Contended
@@ -26,6 +27,7 @@ from coord.workers.app.catalog import Application, Catalog, read_catalog
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.intervals import Fired as Fired
 from coord.workers.jobs.intervals import decode_fired
 from coord.workers.jobs.keys import KeyLayout
@@ -34,9 +36,10 @@ from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
-from coord.workers.schedules import manual_runs
+from coord.workers.schedules import gaps, manual_runs
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
+from coord.workers.schedules.expiry import deleting, expiring, expiry_unix_ms
 from coord.workers.schedules.firing import active_job, read_schedule
 from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.job_settings import as_declared
@@ -55,7 +58,7 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
-from coord.workers.schedules.times import dues
+from coord.workers.schedules.times import dues, next_due, parse_time
 
 
 @frozen
@@ -68,12 +71,31 @@ class Listed:
         state: the state of its due times.
         next_unix_ms: when it fires next, including jitter; None for never, for example while it is
             paused.
+        paused_until_unix_ms: the end of its pause, if it is paused until a time; else None.
+        skips_unix_ms: the coming due times that are skipped.
     """
 
     schedule: Schedule
     revision: int
     state: ScheduleState
     next_unix_ms: int | None
+    paused_until_unix_ms: int | None = None
+    skips_unix_ms: tuple[int, ...] = ()
+
+
+@frozen
+class Preview:
+    """What an edit would store.
+
+    Attributes:
+        schedule: the schedule afterwards.
+        warnings: what it would send against the likely intention.
+        repeats_in: the period in which it would run again, such as "day"; "" for none.
+    """
+
+    schedule: Schedule
+    warnings: tuple[str, ...]
+    repeats_in: str
 
 
 class ScheduleStore:
@@ -154,6 +176,7 @@ class ScheduleStore:
         by: str = "",
         why: str = "",
         revision: int | None = None,
+        next_period: bool = False,
         **settings: Any,
     ) -> int:
         """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`.
@@ -162,6 +185,8 @@ class ScheduleStore:
             name: the name of the schedule.
             unset: the names of arguments to delete, or entries such as "params.region".
             by, why, revision: as for `set`.
+            next_period: if new times would repeat a run of today, or of this week or month, leave
+                that one out. Otherwise it is logged as a warning.
             settings: those of a file for `coord apply`. The entries of `args`, `params` and
                 `headers` are added to the stored ones.
 
@@ -179,7 +204,9 @@ class ScheduleStore:
         def change(old: Schedule | None) -> Schedule:
             return with_settings(name, old, with_entries(there(old, name), checked, names), catalog)
 
-        return await self.update(name, change, by=by, why=why, revision=revision)
+        return await self.update(
+            name, change, by=by, why=why, revision=revision, next_period=next_period
+        )
 
     @recorded("schedule", "set")
     async def update(
@@ -190,8 +217,9 @@ class ScheduleStore:
         by: str = "",
         why: str = "",
         revision: int | None = None,
+        next_period: bool = False,
     ) -> int:
-        """Store what `change` makes of the current schedule, or of None; otherwise like `set`.
+        """Store what `change` makes of the current schedule, or of None; otherwise like `edit`.
 
         Without `revision`, it is called again after a concurrent edit, so that both take effect.
         """
@@ -200,10 +228,19 @@ class ScheduleStore:
             if revision not in (None, read_at):
                 raise ScheduleChanged(name, read_at)
             check_schedule(new := change(old))
-            await self._desk.check_storable(old, new := as_meant(new))
+            new = await self._as_stored(old, new, next_period=next_period)
+            await self._desk.check_storable(old, new)
             with suppress(ScheduleChanged):
                 return await self._desk.put(name, EditAuthor("set", by, why), new, read_at)
         raise Contended
+
+    async def preview(
+        self, old: Schedule | None, new: Schedule, *, next_period: bool = False
+    ) -> Preview:
+        """Return what `update` would make of a change to a valid schedule; nothing is changed."""
+        new = await self._as_stored(old, new, next_period=next_period)
+        repeat, warnings = await self._desk.repeat(old, new), await self._desk.warnings(old, new)
+        return Preview(new, tuple(warnings), repeat.unit if repeat else "")
 
     async def drift(self, name: str = "") -> dict[str, Drift]:
         """Return how the schedules that code or files declare differ from these, by name.
@@ -219,16 +256,86 @@ class ScheduleStore:
         return {each: drift(kind, stored.get(kind.key(each)), records[each]) for each in records}
 
     @recorded("schedule", is_rare=True)
-    async def pause(self, name: str, *, by: str = "", why: str = "") -> int:
+    async def pause(
+        self, name: str, *, until: Day | None = None, by: str = "", why: str = ""
+    ) -> int:
         """Stop a schedule until it is resumed; jobs already enqueued continue.
+
+        With `until`, a time or the beginning of a day, it resumes by itself. It then has no due
+        times before that, even with queue_all, and its field `paused` is False.
 
         Returns:
             The current revision of the schedule.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
+            Misuse: `until` has passed.
+            Refused: `until` is given, and a worker of an older version is running.
         """
-        return await self._switch(name, EditAuthor("pause", by, why), paused=True)
+        if until is None:
+            return await self._switch(name, EditAuthor("pause", by, why), paused=True)
+
+        def change(old: Schedule, now_unix_ms: int) -> Schedule:
+            return gaps.pausing_until(old, parse_time(str(until), old.rule.zone), now_unix_ms)
+
+        return await self._add_gap(name, EditAuthor("pause", by, why), change)
+
+    @recorded("schedule", is_rare=True)
+    async def skip(self, name: str, *, due: Day | None = None, by: str = "", why: str = "") -> int:
+        """Leave out the next due time, or the one given as a time or as the day that has only it.
+
+        Without `due`, each call leaves out one more. With it, repeating the call does no harm.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Refused: there is no such due time to come, or a worker of an older version is running.
+        """
+        schedule = (await self.find(name)).schedule
+        wanted = next_due(schedule.rule, self.timer.now_unix_ms())  # once, or it could move on
+        if due is not None:
+            first, last = manual_runs.span(due, schedule.rule.zone)
+            found = list(islice(dues(gaps.with_gaps(schedule.rule, ()), first - 1, last), 2))
+            if len(found) != 1:
+                raise Refused(f"{due} has {'several due times' if found else 'no due time'}")
+            wanted = found[0]
+        if wanted is None:
+            raise Refused(f"schedule {name} is never due again")
+        signed = EditAuthor("skip", by, why)
+        return await self._add_gap(name, signed, lambda old, now: gaps.skipping(old, wanted, now))
+
+    @recorded("schedule", is_rare=True)
+    async def unskip(self, name: str, *, by: str = "", why: str = "") -> int:
+        """Take back the skips of all due times to come; return the current revision.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+
+        def change(old: Schedule | None) -> Schedule:
+            return gaps.ending(there(old, name), "skip", self.timer.now_unix_ms())
+
+        return await self._desk.edit(name, EditAuthor("unskip", by, why), change)
+
+    async def expire(self) -> tuple[str, ...]:
+        """Delete the schedules whose `forget_after` has passed, and return their names.
+
+        The steward does this by itself, unless its role may not edit schedules.
+        """
+        site, names = manual_runs.site_of(self._desk), []
+        for each in await self.list():
+            name = each.schedule.name
+            if not each.schedule.forget_after_ms or each.next_unix_ms is not None:
+                continue
+            known = await read_schedule(self.client, self.places, name)
+            at_unix_ms = await expiry_unix_ms(site, known) if known else None
+            if known and at_unix_ms and at_unix_ms <= self.timer.now_unix_ms():
+                move = expiring(self.places, known)
+                if (await self.client.txn(move.compare, move.ops)).succeeded:
+                    names.append(name)
+        return tuple(names)
 
     @recorded("schedule", is_rare=True)
     async def resume(
@@ -305,11 +412,7 @@ class ScheduleStore:
         reply = await self._desk.client.txn(
             success=[
                 ops.get(at.history(name), prefix=True, count_only=True),
-                *map(ops.delete, (at.spec(name), at.state(name), at.backfill(name))),
-                ops.delete(at.history(name), prefix=True),
-                ops.delete(at.firings(name), prefix=True),
-                ops.delete(at.space.run_outcomes(name), prefix=True),
-                ops.delete(at.missed_deadline(name)),
+                *deleting(at, name),
             ]
         )
         await self._reconciler.forget("schedule", name)
@@ -606,9 +709,26 @@ class ScheduleStore:
         self, name: str, signed: EditAuthor, *, paused: bool, revision: int | None = None
     ) -> int:
         def change(old: Schedule | None) -> Schedule:
-            return msgspec.structs.replace(there(old, name), paused=paused)
+            unbounded = gaps.ending(there(old, name), "pause", self.timer.now_unix_ms())
+            return msgspec.structs.replace(unbounded, paused=paused)
 
         return await self._desk.edit(name, signed, change, revision)
+
+    async def _add_gap(
+        self, name: str, signed: EditAuthor, change: Callable[[Schedule, int], Schedule]
+    ) -> int:
+        await Features(self.client, self.places.space).require(
+            Feature.PUSHES, "a skip or a pause until a time"
+        )
+        now = self.timer.now_unix_ms
+        return await self._desk.edit(name, signed, lambda old: change(there(old, name), now()))
+
+    async def _as_stored(
+        self, old: Schedule | None, new: Schedule, *, next_period: bool
+    ) -> Schedule:
+        new = as_meant(new)
+        repeat = await self._desk.repeat(old, new) if next_period else None
+        return gaps.adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
 
     async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
         kv = only(await self.client.get(self.places.state(name)))
@@ -618,4 +738,8 @@ class ScheduleStore:
 
     def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
         state = state or ScheduleState(settled_unix_ms=self._desk.timer.now_unix_ms())
-        return Listed(schedule, revision, with_old_fields(state), wake_unix_ms(schedule, state))
+        now, rule = self.timer.now_unix_ms(), schedule.rule
+        held = gaps.paused_until(rule, now), tuple(gaps.skipped_dues(rule, now))
+        return Listed(
+            schedule, revision, with_old_fields(state), wake_unix_ms(schedule, state), *held
+        )

@@ -80,6 +80,9 @@ def next_due(rule: Rule, after_unix_ms: int) -> int | None:
     for _ in range(_DAYS_OFF_MAX):
         if due is None:
             break
+        if gap := next((each for each in rule.calendar.gaps if each.covers(due)), None):
+            due = _next_on_any_day(rule, gap.last_unix_ms)
+            continue
         try:
             day = datetime.fromtimestamp(due // 1000, zone).date()
             if rule.calendar.includes(day):

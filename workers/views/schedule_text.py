@@ -11,11 +11,12 @@ from coord.workers.jobs.encoded import MARK, described, described_args
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.calendar import Calendar
+from coord.workers.schedules.calendar import Calendar, Gap
 from coord.workers.schedules.edits import Version
+from coord.workers.schedules.gaps import gaps_of, with_gaps
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
-from coord.workers.schedules.times import iso, line_in_words
+from coord.workers.schedules.times import iso, line_in_words, next_due
 from coord.workers.views.redaction import redacted
 
 NOTE_CHARS = 40
@@ -31,7 +32,7 @@ def who(by: str, user: str) -> str:
 def rule_text(rule: Rule) -> str:
     """Return a rule in one line."""
     zone = "" if rule.zone == "UTC" else f" {rule.zone}"
-    days = f", {rule.calendar}" if rule.calendar else ""
+    days = _days_text(rule)
     match rule:
         case Cron():
             return f"cron {rule.line} {rule.zone}{days}"
@@ -58,7 +59,11 @@ def rule_words(rule: Rule) -> str:
             words = f"Every {span}{after}"
         case Once():
             words = f"Once, at {iso(rule.at_unix_ms, rule.zone)}"
-    return f"{words}, {rule.zone}" + (f", {rule.calendar}" if rule.calendar else "")
+    return f"{words}, {rule.zone}" + _days_text(rule)
+
+
+def _days_text(rule: Rule) -> str:
+    return f", {days}" if (days := str(rule.calendar or "")) else ""
 
 
 def zone_of(rule: Rule) -> str:
@@ -70,9 +75,11 @@ def next_text(listed: Listed) -> str:
     """Return the next due time of a schedule, or why there is none."""
     if listed.schedule.paused:
         return "paused"
-    if listed.next_unix_ms is None:
-        return "never"
-    return iso(listed.next_unix_ms, zone_of(listed.schedule.rule))
+    zone = zone_of(listed.schedule.rule)
+    text = "never" if listed.next_unix_ms is None else iso(listed.next_unix_ms, zone)
+    if until := listed.paused_until_unix_ms:
+        return f"{text} (paused until {iso(until, zone)})"
+    return text
 
 
 COLUMNS = ("name", "job", "rule", "next", "fired", "skipped", "missed", "note")
@@ -91,7 +98,8 @@ def line(listed: Listed) -> str:
     """Return a schedule in one line: name, job, rule, when next."""
     schedule = listed.schedule
     rule = rule_text(schedule.rule)
-    return f"{schedule.name}  {schedule.runs}  {rule}  next {next_text(listed)}"
+    title = f"  {schedule.title}" if schedule.title else ""
+    return f"{schedule.name}  {schedule.runs}  {rule}  next {next_text(listed)}{title}"
 
 
 def as_json(
@@ -102,6 +110,8 @@ def as_json(
         **json_form.as_json(listed.schedule),
         "revision": listed.revision,
         "next_unix_ms": listed.next_unix_ms,
+        "paused_until_unix_ms": listed.paused_until_unix_ms,
+        "skips_unix_ms": list(listed.skips_unix_ms),
         "state": json_form.as_json(listed.state),
         "unended": None if standing is None else str(standing),
         "fired": [_fired_json(each) for each in fired],
@@ -113,6 +123,8 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     schedule, state = listed.schedule, listed.state
     job, zone = schedule.job, zone_of(schedule.rule)
     yield f"schedule  {schedule.name}"
+    texts = (schedule.title, *schedule.description.splitlines())
+    yield from (f"          {text}" for text in texts if text)
     if schedule.pipeline is None:
         args = json_form.as_json(described_args(job.args))
         yield f"job       {job.name} {json.dumps(args, ensure_ascii=False)}"
@@ -124,6 +136,10 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     yield f"rule      {rule_text(schedule.rule)}"
     yield f"          {rule_words(schedule.rule)}"
     yield f"next      {next_text(listed)}"
+    for due in listed.skips_unix_ms:
+        yield f"skips     {iso(due, zone)}"
+    if schedule.forget_after_ms:
+        yield f"forgotten {span_text(schedule.forget_after_ms)} after its last run has succeeded"
     yield f"overlap   {schedule.overlap.value}{', hard' if schedule.hard_cancel else ''}"
     window = seconds_text(schedule.catch_up_ms)
     yield f"catch up  {schedule.catch_up.value}, within {window}s"
@@ -172,6 +188,7 @@ def changes(
     """Yield the differences between two versions, by field; with `redact`, without secrets."""
     if before is None or after is None:
         return
+    yield from _gap_changes(before.rule, after.rule)
     old, new = _fields(before), _fields(after)
     was, now = (redacted(each, full=True) if redact else each for each in (old, new))
     for field in new | old:
@@ -179,6 +196,24 @@ def changes(
             text = repr if field.startswith("job.args.") else str
             sides = (text(each[field]) if field in each else "not set" for each in (was, now))
             yield described(f"{field}: {' -> '.join(sides)}")
+
+
+def _gap_changes(before: Rule, after: Rule) -> Iterator[str]:
+    """Yield the gaps that differ, but not old ones that were only cleared away."""
+    old, new = gaps_of(before), gaps_of(after)
+    added = [each for each in new if each not in old]
+    starts = {each.first_unix_ms for each in added}
+    for gap in old if len(new) < len(old) or not added else ():
+        if gap not in new and gap.first_unix_ms not in starts:
+            yield f"no longer: {_gap_text(gap, before)}"
+    yield from (_gap_text(gap, after) for gap in added)
+
+
+def _gap_text(gap: Gap, rule: Rule) -> str:
+    if gap.kind == "pause":
+        return f"paused until {iso(gap.last_unix_ms + 1, rule.zone)}"
+    due = next_due(with_gaps(rule, ()), gap.first_unix_ms - 1)
+    return f"skips {iso(due, rule.zone) if due and gap.covers(due) else 'nothing'}"
 
 
 def _fields(schedule: Schedule) -> dict[str, object]:

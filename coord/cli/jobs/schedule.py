@@ -3,7 +3,7 @@
 import click
 
 from coord.cli.jobs.redraw import shown, watch_option
-from coord.cli.jobs.schedule_acts import pause, remove, resume, undo
+from coord.cli.jobs.schedule_acts import expire, pause, remove, resume, skip, undo
 from coord.cli.jobs.schedule_runs import backfill, intervals, run, runs
 from coord.cli.jobs.schedule_set import set_
 from coord.cli.jobs.schedule_store import with_schedules
@@ -38,7 +38,7 @@ def schedule() -> None:
     """
 
 
-for _each in (set_, pause, resume, run, runs, intervals, backfill, remove, undo):
+for _each in (set_, pause, resume, skip, run, runs, intervals, backfill, remove, undo, expire):
     schedule.add_command(_each)
 
 

@@ -41,6 +41,8 @@ def _one_of(kind: type[Overlap] | type[CatchUp]) -> dict[str, Any]:
 
 
 _OPTIONS = (
+    _option("--title", metavar="TEXT", help="What people call it, in any script."),
+    _option("--description", metavar="TEXT", help="A longer text for people."),
     _option("--cron", metavar="LINE", help="Due times as a cron expression: '*/5 * * * *'."),
     _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
     _option("--every", "every_ms", type=SECONDS, help="Interval between due times: 30, 5m, 2h."),
@@ -85,6 +87,12 @@ _OPTIONS = (
     _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
     _option("--finish-by", metavar="TIME", help="Deadline for its success; '' for none."),
     _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),
+    _option(
+        "--forget-after",
+        "forget_after_ms",
+        type=SPAN,
+        help="Delete it so long after its last due time has succeeded: 7d; 0 for never.",
+    ),
     job_flags(JOB_OPTIONS),
 )
 

@@ -13,7 +13,7 @@ from coord.cli.jobs.schedule_store import signed, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.app import json_form
-from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import dues, iso
@@ -27,6 +27,11 @@ SHOWN = 5
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @schedule_options
 @click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
+@click.option(
+    "--next-period",
+    is_flag=True,
+    help="If it has run today, or this week or month, do not let the new times repeat that.",
+)
 @check_option
 @known_option
 @signed
@@ -40,6 +45,7 @@ async def set_(
     app: str | None,
     checks: bool,
     dry_run: bool,
+    next_period: bool,
     only_known: bool,
     by: str,
     why: str,
@@ -64,14 +70,23 @@ async def set_(
         schedule = said.schedule(found.schedule if found else None)
     if dry_run:
         check_schedule(schedule)
-        _print_dry(as_meant(schedule), form)
+        old = found.schedule if found else None
+        preview = await store.preview(old, schedule, next_period=next_period)
+        for warning in preview.warnings:
+            click.echo(f"warning: {warning}", err=True)
+        _print_dry(preview.schedule, form)
         return
     for queue, job in schedule.kinds_of_jobs:
         await warn_if_unrunnable(
             store.client, store.places.space, queue, job, only_known=only_known
         )
     await store.update(
-        name, lambda _: schedule, by=by, why=why, revision=found.revision if found else 0
+        name,
+        lambda _: schedule,
+        by=by,
+        why=why,
+        revision=found.revision if found else 0,
+        next_period=next_period,
     )
     listed = await store.get(name)
     assert listed is not None

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.simulation.jobs.harness.schedule_world import (
     MINUTE_MS,
     START_UNIX_MS,
@@ -15,9 +15,12 @@ from coord.simulation.jobs.harness.schedule_world import (
     in_world,
     minutely,
 )
-from coord.workers import Backfill, Cron, Overlap, RunInfo, RunTime
+from coord.workers import Backfill, Calendar, Cron, Job, Overlap, RunInfo, RunTime, Schedule
+from coord.workers.app.catalog import Catalog
+from coord.workers.jobs.functions import KnownFunctions, Parameters
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.schedules.calendar import Gap
 from coord.workers.schedules.schedule import Cause, Deadline, MissedDeadline, ScheduleState
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "runs-1.json"
@@ -46,6 +49,17 @@ def test_the_starts_of_intervals_are_read_as_they_were_written() -> None:
         Interval(12, Cause.DUE, 13, 5),
         Backfill(1, 20, only=(12,), interval_starts={12: 5}),
     )
+
+
+def test_titles_gaps_and_schemas_are_read_as_they_were_written() -> None:
+    stored = json.loads(GOLDEN.with_name("pushes-1.json").read_bytes())
+    days = Calendar(gaps=(Gap("skip", 5, 9), Gap("pause", 10, 20)))
+    texts: Any = {"title": "早安", "description": "a\nb", "forget_after_ms": 7}
+    schedule = Schedule("s", Job("f"), Cron("0 12 * * *", calendar=days), **texts)
+    assert msgspec.convert(stored["schedule"], Schedule) == schedule
+    known = KnownFunctions(functions={"f": msgspec.convert(stored["parameters"], Parameters)})
+    with pytest.raises(Misuse, match="at most 9"):
+        Catalog(None, [known]).call("f", {"n": 10}, {})
 
 
 @in_world

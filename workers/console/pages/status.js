@@ -1,0 +1,25 @@
+// The status beside the navigation. It says "live" only while the page is known to be current.
+
+const SLOW_MS = 3_000; // a page that takes longer to load is not current
+
+const live = document.getElementById("live");
+
+/** What the status follows from. */
+export const status = {
+  outage: "", // why the last question for news has failed
+  failure: "", // why the last load has failed
+  remark: "", // in place of "live", for a page that does not follow the cluster
+  isShown: false, // whether there is a page with data
+  behindSince: 0, // when the page was found to be behind; 0 if it is not
+};
+
+export function drawStatus() {
+  const { outage, failure, remark, isShown, behindSince } = status;
+  const problem = outage || failure;
+  const isBehind = behindSince > 0 && Date.now() - behindSince > SLOW_MS;
+  const state = !isShown ? "" : remark || (isBehind ? "updating…" : "live");
+  const text = problem ? `${problem} What is shown may be out of date; this page tries again by itself.` : state;
+  document.body.classList.toggle("lost", Boolean(problem));
+  live.classList.toggle("behind", text !== "live");
+  if (live.textContent !== text) live.textContent = text;
+}
