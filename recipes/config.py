@@ -90,7 +90,7 @@ class Setting(Generic[T]):
         if change.revision <= self.revision:
             return
         try:
-            new = self._default if change.value is None else parse(change.value, self._kind)
+            new = self._default if change.value is None else self._parse(change.value)
         except ValueError as error:
             self.problem = str(error)
             return
@@ -103,7 +103,10 @@ class Setting(Generic[T]):
         """Use a value of the cache if it is valid, and nothing better is known."""
         if raw is not None and not self.revision:
             with suppress(ValueError):
-                self._value, self._raw = parse(raw, self._kind), raw
+                self._value, self._raw = self._parse(raw), raw
+
+    def _parse(self, raw: bytes) -> Any:
+        return parse(raw, self._kind, self._default)
 
 
 class Config(View):
@@ -145,7 +148,8 @@ class Config(View):
             name: its key without the prefix.
             kind: the type of its value: str, bytes, Path, a Pydantic model, or any type that
                 msgspec can convert to.
-            default: the value if the store has none.
+            default: the value if the store has none. NaN or an infinity is a valid value only if
+                the default has it too.
         """
         declared = Setting(name, kind, default)
         self._settings.setdefault(name, []).append(declared)
@@ -178,7 +182,7 @@ class Config(View):
         try:
             raw = to_bytes(value)
             for setting in self._settings.get(name, ()):
-                parse(raw, setting._kind)
+                setting._parse(raw)
         except (ValueError, TypeError) as error:
             raise error_from(ErrorCode.INVALID_OPTION, f"{name}: {error}") from error
         return (await self._client.put(self._prefix + name.encode(), raw)).revision

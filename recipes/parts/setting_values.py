@@ -1,6 +1,9 @@
 """The values of settings: from the text that people type to the declared type, and back."""
 
+import math
 from collections.abc import Iterator
+from contextlib import suppress
+from decimal import Decimal
 from pathlib import PurePath
 from typing import Any
 
@@ -16,8 +19,11 @@ _WORDS: dict[str, bool | None] = {
 }
 
 
-def parse(raw: bytes, kind: Any) -> Any:
+def parse(raw: bytes, kind: Any, default: object = None) -> Any:
     """Return a stored value as `kind`: the first of its readings that has that type.
+
+    NaN slips through a check such as `if value > most`, and an infinity makes a timeout endless.
+    Each is valid only if `default` has it too, which shows that the program expects it.
 
     Raises:
         ValueError: it does not have that type; the message says why.
@@ -30,9 +36,14 @@ def parse(raw: bytes, kind: Any) -> Any:
     errors = []
     for reading in _readings(text):
         try:
-            return msgspec.convert(reading, kind, strict=False, dec_hook=_custom)
+            value = msgspec.convert(reading, kind, strict=False, dec_hook=_custom)
         except Exception as error:  # noqa: BLE001 - the checks of a class may raise anything
             errors.append(error)
+            continue
+        typed = _not_finite(reading, in_text=True)  # a class may also have them as defaults
+        if typed and (unexpected := (typed & _not_finite(value)) - _not_finite(default)):
+            raise ValueError(f"Expected a finite number, got {min(unexpected)}")
+        return value
     first = errors[0]
     why = str(first) if isinstance(first, ValueError) else f"{type(first).__name__}: {first}"
     raise ValueError(why) from first
@@ -48,7 +59,31 @@ def to_bytes(value: object) -> bytes:
         value = str(value)
     if isinstance(value, str | bytes):
         return ops.text_bytes(value)
-    return msgspec.json.encode(value, enc_hook=_plain)
+    if isinstance(value, float) and not math.isfinite(value):
+        return str(value).encode()
+    raw = msgspec.json.encode(value, enc_hook=_plain)
+    if lost := _not_finite(value) - _not_finite(msgspec.json.decode(raw), in_text=True):
+        raise TypeError(f"JSON has no {min(lost)}; write it as text")
+    return raw
+
+
+def _not_finite(value: object, *, in_text: bool = False) -> set[str]:
+    """Return which of "NaN", "inf" and "-inf" a value contains, at any depth."""
+    found: set[str] = set()
+    parts = [msgspec.to_builtins(value, builtin_types=(Decimal,), enc_hook=_fields)]
+    while parts:
+        part = parts.pop()
+        if isinstance(part, dict | list | tuple):
+            parts += part.values() if isinstance(part, dict) else part
+        elif isinstance(part, float | Decimal) or (in_text and isinstance(part, str)):
+            with suppress(ValueError):  # text that is no number
+                if not math.isfinite(number := float(part)):
+                    found.add("NaN" if math.isnan(number) else str(number))
+    return found
+
+
+def _fields(value: Any) -> object:
+    return value.model_dump() if hasattr(value, "model_dump") else None
 
 
 def _readings(text: str) -> Iterator[object]:

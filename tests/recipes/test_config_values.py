@@ -1,6 +1,8 @@
 """Settings: what people type, what happens to a bad edit, and a start without the cluster."""
 
 import dataclasses
+import math
+from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -71,6 +73,46 @@ def test_what_people_type_becomes_the_declared_type(text: str, kind: Any, value:
 def test_anything_else_is_a_value_error(text: str, kind: Any) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         parse(text.encode(), kind)
+
+
+class Limits(pydantic.BaseModel):
+    name: str = ""
+    least: float = 0
+    most: float = math.inf
+
+
+@pytest.mark.parametrize(
+    ("text", "kind"),
+    [
+        *((text, float) for text in ("NaN", "nan", "inf", "-Infinity", '"inf"', "1e999")),
+        *(("nan", float | None), ("NaN", Decimal), ('{"a": [1, "nan"]}', dict[str, list[float]])),
+        ('{"least": "-inf"}', Limits),
+    ],
+)
+def test_a_number_must_be_finite(text: str, kind: Any) -> None:
+    with pytest.raises(ValueError, match=r"finite number|out of range"):
+        parse(text.encode(), kind)
+
+
+def test_text_and_the_defaults_of_a_class_need_not_be_finite() -> None:
+    assert parse(b'["nan"]', list[str]) == ["nan"]
+    assert parse(b'{"least": 2}', Limits) == Limits(least=2)
+
+
+@in_loop
+async def test_an_infinite_default_makes_only_that_infinity_valid() -> None:
+    client = LocalCluster().client()
+    async with Config(client, "c/") as config:
+        timeout, rate = config.setting("timeout", float, math.inf), config.setting("r", float, 1.0)
+        for value in (5.0, math.inf):
+            await config.set("timeout", value)
+            await config.until(lambda value=value: timeout.value == value)  # type: ignore[misc]
+        for name, bad in (("timeout", math.nan), ("r", math.inf), ("unknown", [math.inf])):
+            with pytest.raises(Misuse, match=r"(got|has no) (NaN|inf)"):
+                await config.set(name, bad)
+        await client.put("c/r", "nan")
+        await config.until(lambda: bool(config.problems))
+        assert (rate.value, rate.problem) == (1.0, "Expected a finite number, got NaN")
 
 
 @in_loop
