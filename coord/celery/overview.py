@@ -19,6 +19,9 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.holds import read_holds
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.steward.bulk_reads import read_keys
 
 SPACES_MAX = 1000
@@ -71,6 +74,17 @@ async def celery_spaces(client: KeyStore) -> list[str]:
         if prefix == space_prefix("") or prefix.startswith(b"celery."):
             found.append(unquoted(prefix[len(b"celery.") : -1]))
         start = ops.prefix_end(prefix)
+    return found
+
+
+async def celery_holds(client: KeyStore) -> dict[bytes, tuple[str, ...]]:
+    """Describe the holds of each space that the user may read, by its prefix."""
+    spaces, found = [""], {}
+    with if_permitted():
+        spaces = await celery_spaces(client)
+    for prefix in map(space_prefix, spaces):
+        with if_permitted():
+            found[prefix] = await read_holds(client, KeyLayout(prefix))
     return found
 
 

@@ -1,6 +1,8 @@
 """Workers of two releases of a Django project, side by side."""
 
+import json
 import textwrap
+from pathlib import Path
 
 import pytest
 
@@ -9,6 +11,7 @@ from coord.workers import App, State
 from coord.workers.worker_registry import living_workers
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(400)]
+GOLDEN = Path(__file__).parents[1] / "golden" / "django-releases-1.json"
 SETTINGS = """
     import os
     from importlib.util import find_spec
@@ -80,6 +83,19 @@ class Deploy:
             living_workers(self.app.wait(self.app.store()).client, self.app.places)
         )
 
+    def release_keys(self):
+        """Return what is stored about releases, in the order of its creation."""
+        client, space = self.app.wait(self.app.store()).client, self.app.places.space
+        kvs = self.app.wait(client.get(space + b"release/", prefix=True)).kvs
+        return [
+            {
+                "key": kv.key.removeprefix(space).decode(),
+                "value": kv.value.decode(),
+                "leased": bool(kv.lease),
+            }
+            for kv in sorted(kvs, key=lambda kv: kv.create_revision)
+        ]
+
     def schedules(self):
         return [each.schedule.name.rpartition(".")[2] for each in self.app.schedules.list()]
 
@@ -130,3 +146,18 @@ def test_the_schedules_are_those_of_the_newest_release_that_runs(deploy):
     assert "a newer release runs" in deploy.log()
     new.terminate()  # a rollback
     deploy.until(lambda: deploy.schedules() == ["dropped"])
+
+
+def test_the_recorded_keys_of_releases_are_still_read_and_written(deploy):
+    golden = json.loads(GOLDEN.read_text())
+    client = deploy.app.wait(deploy.app.store()).client
+    lease = deploy.app.wait(client.grant(ttl_ms=600_000)).lease
+    for each in golden["keys"]:
+        key = deploy.app.places.space + each["key"].encode()
+        deploy.app.wait(client.put(key, each["value"], lease=lease if each["leased"] else 0))
+
+    deploy.worker("old")
+
+    assert deploy.schedules() == []  # the newer release is starting
+    assert [list(each.tags) for each in deploy._workers()] == [golden["tags of the older release"]]
+    assert deploy.release_keys() == golden["keys"]

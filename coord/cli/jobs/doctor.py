@@ -2,8 +2,10 @@
 
 from pathlib import Path
 
+import attrs
 import click
 
+from coord.celery.overview import celery_holds
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -46,6 +48,14 @@ async def doctor(
         coord doctor --out report.tar.gz
     """
     facts = await find_facts(store, compare_all=compare)
+    if facts.overview is not None:
+        of_celery = (
+            f"in Celery's space {prefix.decode()}, {why}"
+            for prefix, holds in (await celery_holds(store.client)).items()
+            for why in holds
+            if prefix != store.places.space
+        )
+        facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
     found = findings(facts)
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, found, endpoints, with_values=with_values)
