@@ -19,7 +19,7 @@ JOB_KEY = re.compile(
 )
 _OF_WORKERS = re.compile(rb"(?P<space>.*)(?:(?P<entry>worker)|application)/[^/]+")
 _OF_CELERY = re.compile(
-    rb"(?P<space>celery(?:\.[^/]+)?/)(?:(?P<entry>worker|mover)|queue|held|got|later|known)/"
+    rb"(?P<space>celery(?:\.[^/]+)?/)(?:(?P<entry>worker|mover)|queue|held|got|later|known|beat)/"
 )
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 
 from coord.celery.keys import Keys
 from coord.client import ops
@@ -9,6 +10,8 @@ from coord.client.client import Client
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.waits import RETRY_S, pause_before_retry, until_gone
+
+Told = Callable[[bool], Awaitable[None]]
 
 log = logging.getLogger("coord.celery")
 
@@ -24,11 +27,15 @@ class Admission:
         self.granted = asyncio.Event()
         """Set once the connection may take messages."""
 
-    async def run(self) -> None:
-        """Wait until there is no hold, and stay registered until the lease ends."""
+    async def run(self, told: Told | None = None) -> None:
+        """Wait until there is no hold, and stay registered until the lease ends.
+
+        Args:
+            told: awaited with True after each registration, and with False when a hold prevents it.
+        """
         while True:
             try:
-                await self._register()
+                await self._register(told)
             except (Unavailable, MaybeDone) as error:
                 await pause_before_retry(error, RETRY_S)
             except Refused as error:
@@ -36,7 +43,7 @@ class Admission:
                     raise
                 return  # whoever opened the session reports this
 
-    async def _register(self) -> None:
+    async def _register(self, told: Told | None) -> None:
         """Return when the registration, or the hold that prevents it, is deleted."""
         client, holds = self._client, self._keys.holds
         reply = await client.txn(
@@ -58,5 +65,7 @@ class Admission:
                     kv.key.decode(errors="replace"),
                     self._keys.prefix.decode(),
                 )
+        if told is not None:
+            await told(reply.succeeded)
         if awaited := only(found):
             await until_gone(client, awaited.key, awaited.create_revision, found.revision)

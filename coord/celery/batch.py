@@ -46,6 +46,7 @@ def send_once(
     compare: Compare,
     mark_sent: Callable[[], Coroutine[Any, Any, Sequence[TxnOp]]],
     leases: ExpiryLeases | None = None,
+    guards: Sequence[Compare] = (),
 ) -> Iterator[None]:
     """Collect the messages that this thread sends in the block, and send them at most once.
 
@@ -57,6 +58,7 @@ def send_once(
         compare: a condition that holds as long as the messages have not been sent.
         mark_sent: returns the operations that make it false, in the same transaction.
         leases: those that `mark_sent` uses. If one is lost, it is called again.
+        guards: further conditions for messages to this cluster.
     """
     batch = Batch(address)
     with collecting(batch):
@@ -67,7 +69,7 @@ def send_once(
         if batch.is_empty:
             cluster.run(cluster.client.txn([compare], marks))
         else:
-            batch.send([compare], marks)
+            batch.send([compare, *guards], marks)
 
     try:
         send()

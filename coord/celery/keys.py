@@ -11,7 +11,7 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     got/C/Q/P ID               the same, but fetched with basic_get
     later/MS P Q/ID            to be delivered at a time: Unix milliseconds as 16 hex digits
     mover/                     election of the connection that moves due messages to ready/
-    worker/C                   C consumes, so no hold can be set; under C's lease
+    worker/C                   C consumes or is a beat, so no hold can be set; under C's lease
     hold/                      the reasons why no connection may consume, see `admission.py`
     known/Q                    Q was declared; the time to live of its messages, if they have one
     exchange/E                 type of E; written again whenever its bindings change

@@ -8,11 +8,12 @@ time. A beat runs this job: it sends the task, and records that in the same tran
 dies before that, another one runs the job, and the task is still sent once.
 """
 
-import asyncio
 import logging
 import os
 import socket
 from collections.abc import Mapping
+from datetime import timedelta
+from functools import partial
 from typing import Any
 
 import structlog
@@ -29,17 +30,19 @@ from coord.celery.beat_entries import (
     schedule_name,
     unix_ms,
 )
+from coord.celery.beat_workers import BeatWorkers
 from coord.celery.cluster_connection import ClusterConnection
+from coord.celery.keys import Keys
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
-from coord.workers import App, Context, PoolSettings, Worker, WorkerSettings
+from coord.workers import App, Context, PoolSettings, Snooze, Worker, WorkerSettings
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker.shutdown import Urgency
 
 SLOTS = 4
+HELD_PAUSE = timedelta(seconds=1)
 SENT_KEPT_MS = 86_400_000
 """How long it is recorded that a due task was sent."""
 
@@ -52,7 +55,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     def __init__(self, app: Any, *args: Any, lazy: bool = False, **kwargs: Any) -> None:
         self.address = _cluster_address(app)
         self._cluster: ClusterConnection | None = None
-        self._working: asyncio.Task[None] | None = None
+        self._workers: BeatWorkers | None = None
         super().__init__(app, *args, lazy=lazy, **kwargs)
 
     def merge_inplace(self, b: Mapping[str, Any]) -> None:
@@ -68,15 +71,15 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         super().merge_inplace(readable)
 
     def setup_schedule(self) -> None:
-        """Write the entries of `beat_schedule` to the cluster, and start the worker."""
+        """Write the entries of `beat_schedule` and begin to send; in a held space, do so later."""
         super().setup_schedule()
         self._cluster = cluster = ClusterConnection(self.address)
         self._entries = EntryStore(cluster.client, self.address.prefix)
-        entries = beat_entries(self.schedule.values(), self.address, self.app)
+        self._translated = entries = beat_entries(self.schedule.values(), self.address, self.app)
         self._timed_by_celery = {entry.name for entry in entries if entry.is_timed_by_celery}
         self._leases = ExpiryLeases(cluster.client, WallTimer())
-        cluster.run(self._entries.update(entries, {*self.schedule, *self.app.conf.beat_schedule}))
-        cluster.run(self._start_worker(cluster))
+        self._workers = cluster.run(self._start_workers(cluster))
+        cluster.run(self._workers.until_started())
 
     def tick(self, *args: Any, **kwargs: Any) -> float:
         """Return how many seconds beat may sleep; the worker sends the due tasks meanwhile.
@@ -84,11 +87,10 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         Raises:
             RuntimeError: the worker has ended.
         """
-        if self._working is not None and self._working.done():
-            self._working.result()
-            raise RuntimeError("the worker that sends due tasks has ended")
-        if self._cluster is not None:
-            self._plan_missed(self._cluster)
+        if self._cluster is not None and self._workers is not None:
+            self._workers.check()
+            if self._workers.is_sending:
+                self._plan_missed(self._cluster)
         return float(self.max_interval)
 
     def _plan_missed(self, cluster: ClusterConnection) -> None:
@@ -109,7 +111,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         super().close()
         cluster, self._cluster = self._cluster, None
         if cluster is not None:
-            cluster.run(self._stop_worker())
+            if self._workers is not None:
+                cluster.run(self._workers.stop())
             cluster.close()
 
     @property
@@ -117,27 +120,32 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         """A line for the banner of beat."""
         return "    . schedules -> coord schedule list"
 
-    async def _start_worker(self, cluster: ClusterConnection) -> None:
+    async def _start_workers(self, cluster: ClusterConnection) -> BeatWorkers:
         if not structlog.is_configured():  # beat itself logs the tasks that are sent
             warnings_only = structlog.make_filtering_bound_logger(logging.WARNING)
             structlog.configure(wrapper_class=warnings_only)
+        keys, new_worker = Keys(self.address.prefix), partial(self._new_worker, cluster)
+        return BeatWorkers(cluster.client, keys, self._write_entries, new_worker)
+
+    async def _write_entries(self) -> None:
+        await self._entries.update(self._translated, {*self.schedule, *self.app.conf.beat_schedule})
+
+    def _new_worker(self, cluster: ClusterConnection, sends: bool) -> Worker:
         jobs, queue = App(), beat_queue(self.address)
 
         @jobs.job(name="celery.send", queue=queue, run_in="thread")
         def send(ctx: Context, entry: str, call: Mapping[str, Any] | None = None) -> None:
             self._send(cluster, ctx, entry, call)
 
-        name = f"beat-{socket.gethostname()}-{os.getpid()}"
         crew = PoolSettings("coord.celery", SLOTS)
-        settings = WorkerSettings(name, crew, queues=(queue,), places=jobs.places)
-        pool = InlineChildPool(crew, WallTimer(), jobs, None)
-        self._worker = Worker(cluster.client, settings, crew=pool)
-        self._working = asyncio.create_task(self._worker.run(), name="celery beat")
-
-    async def _stop_worker(self) -> None:
-        if self._working is not None:
-            self._worker.shutdown.request(Urgency.NOW)
-            await asyncio.wait((self._working,))
+        settings = WorkerSettings(
+            f"beat-{socket.gethostname()}-{os.getpid()}{'' if sends else '-steward'}",
+            crew,
+            queues=(queue,) if sends else (),
+            places=jobs.places,
+            only_steward=not sends,
+        )
+        return Worker(cluster.client, settings, crew=InlineChildPool(crew, WallTimer(), jobs, None))
 
     def _send(
         self, cluster: ClusterConnection, ctx: Context, name: str, call: Mapping[str, Any] | None
@@ -161,8 +169,12 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 return [ops.put(sent, lease=lease), *noted]
 
             log.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
-            with send_once(cluster, self.address, ops.missing(sent), record, self._leases):
+            # This beat may have lost its registration, and not know it yet.
+            free = [ops.missing(Keys(self.address.prefix).holds, prefix=True)]
+            with send_once(cluster, self.address, ops.missing(sent), record, self._leases, free):
                 self.apply_async(entry, advance=False)
+            if not cluster.run(cluster.client.get(sent)).kvs:
+                raise Snooze(after=HELD_PAUSE)
         if answer is not None:
             cluster.run(self._entries.plan(schedule, answer.next_unix_ms))
 

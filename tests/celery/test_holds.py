@@ -1,20 +1,29 @@
 """No task starts while a copy or a restore holds its space."""
 
 import socket
-from collections.abc import Iterator
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from typing import Any
+from unittest.mock import Mock
 
 import kombu
 import pytest
+from celery import Celery
 
 import coord
 import coord.celery.registration
 from coord.backup.job_spaces import spaces_of
 from coord.backup.prefix_copy import copy_prefix
+from coord.celery.beat_entries import beat_queue, schedule_name
 from coord.celery.keys import Keys, space_prefix
+from coord.celery.scheduler import Scheduler
 from coord.errors import NotDone
 from coord.testing.local import LocalCluster
 from coord.testing.local_cluster import wait_for
+from coord.workers import Snooze, State
+from coord.workers.blocking import JobStore, ScheduleStore
 from coord.workers.jobs.holds import RESTORE
 from coord.workers.jobs.keys import KeyLayout
 
@@ -99,3 +108,97 @@ def test_a_real_worker_waits_and_then_runs_each_task(
     assert [each.state for each in results] == ["PENDING"] * 2
     client.delete(places.holds + RESTORE)
     assert [each.get(timeout=PATIENCE_S) for each in results] == [6, 20]
+
+
+def test_doctor_shows_the_hold_and_the_step_that_ends_it(
+    client: coord.Client, places: KeyLayout, broker_url: str
+) -> None:
+    def run(*words: str) -> str:
+        command = [sys.executable, "-m", "coord.cli", *words, "--endpoints", broker_url[8:]]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+    client.put(places.holds + RESTORE)
+    release = f"backup release --space {places.space.decode()}"
+    assert f"run `coord {release}`" in run("doctor")
+    assert "released" in run(*release.split())
+    assert release not in run("doctor")
+
+
+# --- beat -----------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def beat(space_url: str, client: coord.Client) -> Iterator[Callable[..., Scheduler]]:
+    """Starts a beat that has one entry, "count", with an interval in seconds."""
+    with Celery("beat", broker=space_url, set_as_current=False) as app, ExitStack() as stack:
+        app.conf.result_expires = None  # or beat would add a schedule
+        name = schedule_name(Scheduler(app, lazy=True).address, "count")
+        stack.callback(ScheduleStore(client).forget, name)
+
+        def start(every_s: float) -> Scheduler:
+            app.conf.beat_schedule = {"count": {"task": "count", "schedule": every_s}}
+            return stack.enter_context(closing(Scheduler(app)))
+
+        yield start
+
+
+def messages(client: coord.Client, places: KeyLayout) -> int:
+    return client.get(Keys(places.space).ready("celery"), prefix=True).count
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_beat_sends_each_due_time_of_a_hold_once_after_it(
+    beat: Callable[..., Scheduler], client: coord.Client, places: KeyLayout, is_restarted: bool
+) -> None:
+    scheduler, schedules = beat(0.2), ScheduleStore(client)
+    name, queue = schedule_name(scheduler.address, "count"), beat_queue(scheduler.address)
+    wait_for(lambda: messages(client, places) > 0, PATIENCE_S, str)
+    with pytest.raises(NotDone, match="stop all workers"):
+        copy(client, places)
+    if is_restarted:
+        scheduler.close()
+    hold = coord.ops.put(places.holds + RESTORE)
+    client.txn(success=[coord.ops.delete(places.workers, prefix=True), hold])
+    sent = messages(client, places)
+    if is_restarted:
+        scheduler = beat(0.2)
+
+    wait_for(lambda: JobStore(client).counts(queue)[State.READY] >= 5, PATIENCE_S, str)
+    scheduler.tick()
+    assert copy(client, places) == 1  # one that waits is not in the way
+    schedules.pause(name)
+    assert messages(client, places) == sent
+
+    client.delete(places.holds + RESTORE)
+    unsent = (State.READY, State.LATER, State.HELD)
+    wait_for(lambda: not any(map(JobStore(client).counts(queue).get, unsent)), PATIENCE_S, str)
+    assert messages(client, places) == schedules.find(name).state.firings >= sent + 5
+
+
+def test_beat_writes_its_entries_only_after_the_hold(
+    beat: Callable[..., Scheduler], client: coord.Client, places: KeyLayout
+) -> None:
+    def names() -> list[bytes]:
+        found = client.get(places.space, prefix=True).kvs
+        return [kv.key.removeprefix(places.space) for kv in found]
+
+    client.put(places.holds + RESTORE)
+    beat(3600).tick()
+    assert names() == [b"hold/restore"]
+    client.delete(places.holds + RESTORE)
+    wait_for(lambda: b"beat/entry/count" in names(), PATIENCE_S, lambda: str(names()))
+
+
+def test_a_beat_that_has_not_noticed_the_hold_puts_off_its_task(
+    beat: Callable[..., Any], client: coord.Client, places: KeyLayout
+) -> None:
+    scheduler = beat(10**9)
+    send = (scheduler._cluster, Mock(id="job"), "count", {"task": "count"})
+    client.put(places.holds + RESTORE)
+    with pytest.raises(Snooze):
+        scheduler._send(*send)
+    assert messages(client, places) == 0
+    client.delete(places.holds + RESTORE)
+    scheduler._send(*send)
+    assert messages(client, places) == 1

@@ -1,0 +1,113 @@
+"""Runs the coord workers of a beat: one sends due tasks, but only while its space is not held.
+
+Beat registers in its space like a Celery worker. During a hold it still stands for steward, so each
+due time becomes a job, which waits until the hold has ended.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from coord.celery.admission import Admission
+from coord.celery.keys import Keys
+from coord.client.client import Client
+from coord.errors import ErrorCode, MaybeDone, Unavailable
+from coord.recipes.errors import SessionLost
+from coord.recipes.parts.waits import RETRY_S, pause_before_retry, while_kept
+from coord.workers import Worker
+from coord.workers.worker.shutdown import Urgency
+
+TTL_MS = 10_000
+
+
+class BeatWorkers:
+    """Begins when it is created, which must be on the loop of the client.
+
+    Args:
+        client: sends the requests.
+        keys: of beat's space.
+        prepare: brings the schedules up to date; awaited whenever beat is admitted after a hold.
+        new_worker: returns a worker that sends tasks if called with True, else a mere steward.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        keys: Keys,
+        prepare: Callable[[], Awaitable[None]],
+        new_worker: Callable[[bool], Worker],
+    ) -> None:
+        self._client = client
+        self._keys = keys
+        self._prepare = prepare
+        self._new_worker = new_worker
+        self._running: dict[bool, tuple[Worker, asyncio.Task[None]]] = {}
+        """By whether they send."""
+        self._decided = asyncio.Event()
+        self._ended: asyncio.Task[None] | None = None
+        self._following = asyncio.create_task(self._follow_holds(), name="celery beat")
+        self._following.add_done_callback(self._note_end)
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether beat may write to its space; any thread may ask."""
+        return True in self._running
+
+    async def until_started(self) -> None:
+        """Return once the schedules are written, or a hold was found; this outlasts an outage.
+
+        Raises:
+            Refused: beat may not register, or not write the schedules.
+        """
+        await self._decided.wait()
+        self.check()
+
+    def check(self) -> None:
+        """Raise what has ended a part of it, or else RuntimeError; any thread may call this."""
+        if self._ended is not None:
+            self._ended.result()
+            raise RuntimeError("the worker that sends due tasks has ended")
+
+    async def stop(self) -> None:
+        """End the workers, and leave the space."""
+        self._following.cancel()
+        await asyncio.wait((self._following,))
+        for sends in tuple(self._running):
+            await self._end_worker(sends)
+
+    def _note_end(self, task: asyncio.Task[None]) -> None:
+        self._ended = self._ended or task
+        self._decided.set()
+
+    async def _follow_holds(self) -> None:
+        """Register again after each lost session; the workers go on unless a hold is found."""
+        while True:
+            try:
+                async with self._client.session(ttl_ms=TTL_MS, patient=True) as session:
+                    name = f"{session.lease:016x}".encode()
+                    admission = Admission(self._client, self._keys, name, session.lease)
+                    with suppress(SessionLost):
+                        await while_kept(session, admission.run(self._obey))
+            except (Unavailable, MaybeDone) as error:
+                if error.code is ErrorCode.STOPPING:
+                    raise
+                await pause_before_retry(error, RETRY_S)
+
+    async def _obey(self, is_granted: bool) -> None:
+        if not is_granted and self.is_sending:
+            await self._end_worker(True)
+        # A mere steward stays after the hold: a gap between two stewards could skip a due time.
+        if is_granted not in self._running:
+            if is_granted:
+                await self._prepare()
+            worker = self._new_worker(is_granted)
+            task = asyncio.create_task(worker.run(), name="celery beat's worker")
+            task.add_done_callback(self._note_end)
+            self._running[is_granted] = worker, task
+        self._decided.set()
+
+    async def _end_worker(self, sends: bool) -> None:
+        worker, task = self._running.pop(sends)
+        task.remove_done_callback(self._note_end)
+        worker.shutdown.request(Urgency.NOW)
+        await asyncio.wait((task,))
