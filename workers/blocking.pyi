@@ -44,7 +44,7 @@ from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.manual_runs import Day
 from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
-from coord.workers.schedules.store import Listed, Preview
+from coord.workers.schedules.store import Listed, Preview, SchedulePage
 
 class ActivityLog:
     """The log of one space."""
@@ -293,7 +293,15 @@ class PipelineStore:
         """Return the progress of each stage, and what it waits for."""
     def cancel(self, pipeline: str, reason: str = ..., *, hard: bool = ...) -> None:
         """Request the cancellation of a pipeline."""
-    def signal(self, pipeline: str, name: str, message: str = ..., by: str = ...) -> None:
+    def signal(
+        self,
+        pipeline: str,
+        name: str,
+        message: str = ...,
+        by: str = ...,
+        *,
+        allow_unknown: bool = ...,
+    ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
     def plan_retry(
         self,
@@ -431,6 +439,7 @@ class ScheduleStore:
         params: Mapping[str, object] | None = ...,
         revision: int | None = ...,
         again: bool = ...,
+        idempotency_key: str | None = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
     def plan_backfill(
@@ -484,6 +493,10 @@ class ScheduleStore:
         """Return a schedule; None if there is none of this name."""
     def list(self) -> tuple[Listed, ...]:
         """Return all schedules, by name."""
+    def search(
+        self, text: str = ..., *, paused: bool | None = ..., after: str = ..., limit: int = ...
+    ) -> SchedulePage:
+        """Return a page of schedules by name, each with its last run."""
     def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""
     def firings(self, name: str) -> tuple[Fired, ...]:

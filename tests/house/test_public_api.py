@@ -20,7 +20,7 @@ from coord.protocol import codec, frames
 from coord.store import blocks
 from coord.transport import framing
 from coord.wal import identity, origin, segment, snapshot, watermark
-from coord.workers.console.application import API
+from coord.workers.console.routes import ROUTES
 from tests.house.blocking_types import ROOT, tidied, write_stubs
 from tests.house.test_job_options import write_options
 from tests.house.test_state_diagram import write_diagram
@@ -107,10 +107,7 @@ def public_lines() -> list[str]:
         for variable in command.variables(each)
     }
     routes = [
-        f"route {method} {route.path}"
-        for part in API
-        for route in part.ROUTES
-        for method in route.methods - {"HEAD"}
+        f"route {method} {route.path}" for route in ROUTES for method in route.methods - {"HEAD"}
     ]
     return [
         *(f"name {name}" for name in public_names()),

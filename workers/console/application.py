@@ -5,37 +5,12 @@ from collections.abc import Iterable
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 
-from coord.workers.console.api import (
-    activity,
-    calendar,
-    celery,
-    coordination,
-    enqueue,
-    errors,
-    flows,
-    gates,
-    jobs,
-    live,
-    overview,
-    pipelines,
-    queues,
-    runs,
-    schedules,
-    session,
-    statistics,
-    workers,
-)
 from coord.workers.console.bearer import BearerAuthentication
 from coord.workers.console.request_guard import RequestGuard
+from coord.workers.console.routes import FALLBACK, ROUTES
 from coord.workers.console.sessions import Sessions
 from coord.workers.console.static_files import file_routes
-from coord.workers.console.v1 import routes as v1
 from coord.workers.facade.app import App
-
-API = (
-    session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers, flows, errors, activity, statistics, enqueue, runs, coordination, v1,
-)  # fmt: skip
 
 
 def console_application(
@@ -55,7 +30,7 @@ def console_application(
         base_path: a path such as "/coord" under which it is served as well.
         decodes: whether the API for programs decodes results with the codecs of `app`.
     """
-    routes = [*(route for part in API for route in part.ROUTES), v1.FALLBACK, *file_routes()]
+    routes = [*ROUTES, FALLBACK, *file_routes()]
     application = Starlette(routes=routes, middleware=[Middleware(BearerAuthentication, sessions)])
     guard = RequestGuard(application, names, base_path)
     application.state.sessions, application.state.token = sessions, guard.token

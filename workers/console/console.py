@@ -12,6 +12,8 @@ from coord.process.user import this_person
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.gates.store import GateStore
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.store import PipelineStore
@@ -70,6 +72,11 @@ class Console:
         """The name recorded with changes: the cluster's user, or USER@HOST of this process."""
         return self.cluster_user or this_person()
 
+    @property
+    def person(self) -> str:
+        """The user, if a page makes the change; "" for a program, whose calls are not recorded."""
+        return self.user if is_person("") else ""
+
 
 def console_of(request: Request) -> Console:
     """Return the console of the user who sent a request; see `Sessions.of`."""
@@ -78,10 +85,11 @@ def console_of(request: Request) -> Console:
     return console
 
 
-def schedules_with_app(request: Request) -> ScheduleStore:
+def schedules_with_app(request: Request, client: JobClient | None = None) -> ScheduleStore:
     """Return the user's schedules with the console's application, which encodes parameters."""
-    jobs = console_of(request).jobs
-    return ScheduleStore(jobs.client, jobs.places, jobs.site.timer, request.app.state.application)
+    site = console_of(request).jobs.site
+    app = request.app.state.application
+    return ScheduleStore(client or site.client, site.places, site.timer, app)
 
 
 def token_of(request: Request) -> str:

@@ -1,8 +1,8 @@
 """Protects the console against requests that other web pages make a user's browser send.
 
 Refused are requests with an unknown host name (DNS rebinding), requests from other origins, and
-changes without the token that only the console's own pages can read. The API for programs needs no
-such token, because it ignores cookies.
+changes without the token that only the console's own pages can read. Programs need no such token
+under `/api/v1`, where a cookie only counts together with it.
 """
 
 import secrets
@@ -80,7 +80,8 @@ class RequestGuard:
         if why := self._refusal(scope["method"], path, headers):
             respond = error_response(why, 403)
         elif path.startswith(f"{V1}/"):
-            scope = {**scope, SESSION: ""}
+            if TOKEN_HEADER not in headers:
+                scope = {**scope, SESSION: ""}
             if scope["method"] == "POST" and "content-type" in headers and not _is_json(headers):
                 respond = error_response(_NEEDS_JSON, 415)
         await respond(scope, receive, send_with_headers)
@@ -102,12 +103,17 @@ class RequestGuard:
         is_foreign = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
         if is_foreign and (path.startswith("/api/") or method != "GET"):
             return "the request comes from another page"
-        if method in ("GET", "HEAD") or path.startswith(f"{V1}/"):
+        if path.startswith(f"{V1}/"):
+            return self._check_token(headers) if TOKEN_HEADER in headers else ""
+        if method in ("GET", "HEAD"):
             return ""
         if not _is_json(headers):
             return _NEEDS_JSON
         if bearer_token(headers):  # it replaces the cookie, and no browser adds it by itself
             return ""
+        return self._check_token(headers)
+
+    def _check_token(self, headers: Headers) -> str:
         if not secrets.compare_digest(headers.get(TOKEN_HEADER, "").encode(), self.token.encode()):
             return f"a change must have the token of GET /api/session in the header {TOKEN_HEADER}"
         return ""

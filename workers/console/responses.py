@@ -149,22 +149,6 @@ async def read_bytes(request: Request) -> bytes:
     return body
 
 
-def int_parameter(request: Request, name: str, default: int, most: int) -> int:
-    """Return a number from the query string.
-
-    Raises:
-        Misuse: it is not a number from 1 to `most`.
-    """
-    text = request.query_params.get(name)
-    if text is None:
-        return default
-    if not text.isdecimal() or len(text) > len(str(most)) or not 1 <= int(text) <= most:
-        raise Misuse(
-            f"{name} is {text!r:.100}, not a number from 1 to {most}", ErrorCode.INVALID_OPTION
-        )
-    return int(text)
-
-
 def json_response(value: object, status: int = 200) -> Response:
     """Return a response with a value as JSON."""
     return Response(
@@ -248,12 +232,12 @@ def _endpoint(handler: Handler) -> Callable[[Request], Awaitable[Any]]:
             found = await handler(request)
         except CoordError as error:
             return failure_response(error, status_of(error))
-        return found if isinstance(found, Response) else _page_response(found)
+        return found if isinstance(found, Response) else page_response(found)
 
     return endpoint
 
 
-def _page_response(value: object) -> Response:
+def page_response(value: object) -> Response:
     """Return a response without the secrets of URLs, which any error, log or reason may quote."""
     response = json_response(value)
     body = bytes(response.body)

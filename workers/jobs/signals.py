@@ -41,6 +41,7 @@ from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken
+from coord.workers.jobs.receipts import Receipt, check_key, digest, jobs_at
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
@@ -64,13 +65,13 @@ class _Delivery:
     """A signal on its way.
 
     Attributes:
-        receipt: the key that stands for its idempotency key; b"" if it has none.
+        receipt: that of its idempotency key, if it has one.
         source: the key from which it is forwarded; b"" if it is new.
     """
 
     name: str
     signal: SentSignal
-    receipt: bytes = b""
+    receipt: Receipt | None = None
     source: bytes = b""
 
 
@@ -275,23 +276,19 @@ async def _store(site: Site, job_id: JobId, delivery: _Delivery, beside: Move) -
     steps.append(FlowKeys(site.places, job_id).sending(delivery.name, signal))
     if delivery.receipt:
         lease = await site.leases.lease_for(RECEIPT_TTL_MS)
-        compare.append(ops.missing(delivery.receipt))
-        steps.append(ops.put(delivery.receipt, job_id, lease=lease))
+        compare.append(delivery.receipt.missing)
+        steps.append(delivery.receipt.put(job_id, lease))
     return await take(site, Move(tuple(compare), tuple(steps)))
 
 
-def _receipt(site: Site, scope: str, name: str, idempotency_key: object) -> bytes:
-    """Return the key of a receipt; `scope` begins with a queue, as roles may be limited to some."""
+def _receipt(site: Site, scope: str, name: str, idempotency_key: object) -> Receipt | None:
+    """Return the receipt for a key; `scope` begins with a queue, as roles may have only some."""
     if idempotency_key is None:
-        return b""
-    if not isinstance(idempotency_key, str) or not idempotency_key:
-        detail = f"idempotency key {idempotency_key!r:.100}: a text of at least one character"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    digest = hashlib.sha256(f"{name}/{idempotency_key}".encode(errors="surrogatepass"))
-    return site.places.receipts + f"{scope}/{digest.hexdigest()[:32]}".encode()
+        return None
+    named = f"{name}/{check_key(idempotency_key)}".encode(errors="surrogatepass")
+    return Receipt(site.places.receipts + f"{scope}/".encode() + digest(named))
 
 
 async def _recipient(site: Site, delivery: _Delivery) -> JobId | None:
     """Return the job that has already got a signal with the same idempotency key, if any."""
-    kv = only(await site.client.get(delivery.receipt)) if delivery.receipt else None
-    return JobId.parse(kv.value.decode()) if kv else None
+    return (await jobs_at(site.client, [delivery.receipt.get]))[0] if delivery.receipt else None

@@ -15,13 +15,14 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
-from coord.protocol.requests import RangeReply, TxnOp
+from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
 from coord.workers.jobs.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.receipts import Receipt, jobs_at
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.rows import Row
 
@@ -30,16 +31,14 @@ ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and de
 
 async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
     """Return the jobs of those rows that have been enqueued, by row."""
-    return await _jobs_at(
-        store, {row: ops.get(_prefix(store, row), prefix=True, limit=1) for row in rows}
-    )
+    return await _jobs_at(store, {row: _receipt(store, row).get for row in rows})
 
 
 async def await_receipt(store: JobStore, row: str) -> JobId:
     """Return the job of a row as soon as somebody has enqueued it."""
     while True:
         with UntilCompacted():
-            async with store.site.client.watch(_prefix(store, row), prefix=True) as watch:
+            async with store.site.client.watch(_receipt(store, row).at, prefix=True) as watch:
                 while not (found := await receipts_of(store, [row])):
                     await next_batch(watch)
                 return found[row]
@@ -157,11 +156,8 @@ async def _after_error(
 
 async def _count_as(store: JobStore, jobs: Mapping[str, JobId], lease: int) -> dict[str, JobId]:
     """Give rows that have changed nothing a receipt for another job; return all their receipts."""
-    steps = [
-        ops.txn([ops.missing(at, prefix=True)], [ops.put(at + job_id.encode(), lease=lease)])
-        for at, job_id in ((_prefix(store, row), job_id) for row, job_id in jobs.items())
-    ]
-    if steps:
+    receipts = ((_receipt(store, row), job_id) for row, job_id in jobs.items())
+    if steps := [ops.txn([each.missing], [each.put(job_id, lease)]) for each, job_id in receipts]:
         await store.client.txn(success=steps)
     return await receipts_of(store, list(jobs))
 
@@ -175,12 +171,8 @@ async def _superseding(store: JobStore, rows: Sequence[Row]) -> dict[str, JobId]
 
 
 async def _jobs_at(store: JobStore, reads: Mapping[str, TxnOp]) -> dict[str, JobId]:
-    replies = (await store.client.txn(success=list(reads.values()))).replies if reads else ()
-    return {
-        row: JobId.parse(found.kvs[0].key.rpartition(b"/")[2].decode())
-        for row, found in zip(reads, replies, strict=True)
-        if isinstance(found, RangeReply) and found.kvs
-    }
+    found = zip(reads, await jobs_at(store.client, list(reads.values())), strict=True)
+    return {row: job_id for row, job_id in found if job_id}
 
 
 async def shorten_receipts(
@@ -190,7 +182,7 @@ async def shorten_receipts(
     steps: list[TxnOp] = []
     for row, job_id in jobs:
         lease = await store.site.leases.lease_for(kept_ms + lookup_ms(row.new))
-        steps.append(ops.put(_prefix(store, row.id) + job_id.encode(), lease=lease))
+        steps.append(_receipt(store, row.id).put(job_id, lease))
     ends = {_marks(store, row): _later_marks(store, row)[0] for row, _ in jobs if _gives_way(row)}
     steps += (ops.delete(low, range_end=high) for low, high in ends.items())
     await store.client.txn(success=steps)
@@ -203,8 +195,8 @@ def lookup_ms(new: NewJob) -> int:
     return delay_ms + job.result_ttl_ms if ROW_ID in job.headers else 0
 
 
-def _prefix(store: JobStore, row: str) -> bytes:
-    return store.places.outbox + row.encode() + b"/"
+def _receipt(store: JobStore, row: str) -> Receipt:
+    return Receipt(store.places.outbox + row.encode() + b"/")
 
 
 def _gives_way(row: Row) -> bool:
@@ -223,8 +215,8 @@ def _later_marks(store: JobStore, row: Row) -> tuple[bytes, bytes]:
 def _guarded(
     store: JobStore, row: Row, earlier: Sequence[Row], lease: int, *, is_ahead: bool
 ) -> NewJob:
-    new, receipts = row.new, [_prefix(store, each.id) for each in (row, *earlier)]
-    guards = [ops.missing(each, prefix=True) for each in receipts]
+    new, receipts = row.new, [_receipt(store, each.id).at for each in (row, *earlier)]
+    guards = [Receipt(each).missing for each in receipts]
     if _gives_way(row):
         low, high = _later_marks(store, row)
         guards.append(replace(ops.missing(low), range_end=high))

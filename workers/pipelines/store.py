@@ -13,6 +13,7 @@ from datetime import date, timedelta
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
+from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, SortOrder
 from coord.recipes.errors import Contended
@@ -257,7 +258,15 @@ class PipelineStore:
         await self._write_if_running(pipeline, *steps)
 
     @recorded("pipeline", is_rare=True)
-    async def signal(self, pipeline: str, name: str, message: str = "", by: str = "") -> None:
+    async def signal(
+        self,
+        pipeline: str,
+        name: str,
+        message: str = "",
+        by: str = "",
+        *,
+        allow_unknown: bool = False,
+    ) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
 
         Args:
@@ -265,15 +274,22 @@ class PipelineStore:
             name: the name of the signal.
             message: a message for people.
             by: who gives it.
+            allow_unknown: store it even if no gate waits for it.
 
         Raises:
             PipelineEnded: it has already ended.
             UnknownPipeline: there is no such pipeline, or it was deleted.
-            Misuse: the name is invalid.
+            Misuse: the name is invalid, or no gate of the pipeline has it.
         """
+        check_name("signal", name)
+        if not allow_unknown and name not in (names := (await self.spec(pipeline)).signal_names):
+            detail = (
+                f"no gate waits for the signal {name!r}; there are: {', '.join(names) or 'none'}"
+            )
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         user = await user_of(self.site.client)
         given = SignalRecord(self.site.timer.now_unix_ms(), by, message, user)
-        key = self.places.signal(pipeline, check_name("signal", name))
+        key = self.places.signal(pipeline, name)
         await self._write_if_running(pipeline, ops.put(key, encode_given(given)))
 
     async def plan_retry(

@@ -7,7 +7,7 @@ schedule/fired/NAME/N/ID     its last jobs, N is their number            value: 
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
-receipt/@schedule/NAME/...   the idempotency key of a backfill, under a lease
+receipt/@schedule/NAME/...   the idempotency key of a request, under a lease
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 
@@ -19,6 +19,7 @@ from attrs import frozen
 
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.keys import unique_of as unique_of
+from coord.workers.jobs.names import check_name
 
 FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
 
@@ -51,7 +52,7 @@ class ScheduleKeys:
 
     @property
     def receipts(self) -> bytes:
-        """The prefix of the idempotency keys of backfills, followed by the schedule."""
+        """The prefix of the idempotency keys of requests, followed by the schedule."""
         return self.space.receipts + b"@schedule/"
 
     @property
@@ -68,6 +69,10 @@ class ScheduleKeys:
     def missed_deadlines(self) -> bytes:
         """The prefix of the last missed deadline of each schedule."""
         return self.space.schedules + b"late/"
+
+    def receipts_of(self, name: str) -> bytes:
+        """Return the prefix of the idempotency keys of one schedule."""
+        return self.receipts + check_name("schedule", name).encode() + b"/"
 
     def spec(self, name: str) -> bytes:
         """Return the key of one schedule."""

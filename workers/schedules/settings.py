@@ -51,6 +51,7 @@ _TYPES: dict[str, Any] = {
     **{name: attrs.fields_dict(JobOptions)[name].type for name in JOB_OPTIONS},
     **_OWN,
 }
+SETTING_TYPES: Mapping[str, Any] = _TYPES
 SETTINGS = tuple(_TYPES)
 MAPPINGS = tuple(name for name in _TYPES if getattr(_TYPES[name], "__origin__", None) is dict)
 """The settings whose entries can be changed singly."""

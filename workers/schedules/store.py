@@ -3,7 +3,7 @@
 Every change is one transaction, which writes the schedule, its state and the edit in its history.
 Stewards follow changes with a watch, so they take effect at once. If the answer to a change is
 lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove` then does no harm.
-`undo` may go back one more version, and `run` may enqueue a second job if overlap is allowed.
+`undo` may go back one more version, and `run` without an idempotency key may start a second run.
 """
 
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import Refused
@@ -25,14 +25,17 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.catalog import Application, Catalog, read_catalog
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
+from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.intervals import Fired as Fired
-from coord.workers.jobs.intervals import decode_fired
+from coord.workers.jobs.intervals import decode_fired, started_id
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.run_info import local_time
+from coord.workers.jobs.receipts import Receipts, check_key, created_id
+from coord.workers.jobs.run_info import local_time, plain_params
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
@@ -45,6 +48,7 @@ from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.job_settings import as_declared
 from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
+from coord.workers.schedules.listing import PAGE_SCHEDULES, find_matches, last_run
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.plan import wake_unix_ms
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
@@ -59,6 +63,7 @@ from coord.workers.schedules.schedule import (
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
 from coord.workers.schedules.times import dues, next_due, parse_time
+from coord.workers.steward.bulk_reads import read_keys
 
 
 @frozen
@@ -96,6 +101,24 @@ class Preview:
     schedule: Schedule
     warnings: tuple[str, ...]
     repeats_in: str
+
+
+@frozen
+class Summary:
+    """A schedule in a list, with its last run and how it differs from its declaration, if any."""
+
+    listed: Listed
+    last_run: RunRecord | None
+    drift: Drift | None
+
+
+@frozen
+class SchedulePage:
+    """Some schedules, the number of all that match, and `after` for the next page; "" if none."""
+
+    schedules: tuple[Summary, ...]
+    count: int
+    after: str
 
 
 class ScheduleStore:
@@ -251,6 +274,8 @@ class ScheduleStore:
         records = await self._reconciler.records(
             kind := ScheduleKind(self._desk, Catalog(self._app)), name
         )
+        if not records:
+            return {}
         specs, _ = await read_all(self.client, self.places.spec(name), prefix=not name)
         stored = {key: decode_schedule(kv.value) for key, kv in specs.items()}
         return {each: drift(kind, stored.get(kind.key(each)), records[each]) for each in records}
@@ -420,7 +445,6 @@ class ScheduleStore:
         assert isinstance(edits, RangeReply)
         return edits.count
 
-    @recorded("schedule")
     async def run(
         self,
         name: str,
@@ -430,6 +454,7 @@ class ScheduleStore:
         params: Mapping[str, object] | None = None,
         revision: int | None = None,
         again: bool = False,
+        idempotency_key: str | None = None,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
@@ -442,6 +467,8 @@ class ScheduleStore:
                 not succeed also gets those that were given for that run.
             again: start anew even if durable functions have recorded steps in the failed last run
                 of `due`. Otherwise that pipeline is continued, as by a retry.
+            idempotency_key: for 24 hours, this user's calls with this key start only one run, and
+                all return its id.
 
         Returns:
             The id of the job, or of the pipeline if the schedule starts one.
@@ -450,18 +477,37 @@ class ScheduleStore:
             UnknownSchedule: there is no schedule of this name.
             ScheduleChanged: `revision` is given, and the schedule has another.
             NotEnded: its previous job, `job_id`, has not ended.
-            Misuse: `due` is not one past due time, or a parameter is unknown or of another type.
+            Misuse: `due` is not one past due time, or a parameter is unknown or of another type; or
+                the key was used with other arguments.
             Refused: recorded steps might be repeated; the message names the way out.
         """
-        return await manual_runs.run(
-            self._desk,
-            name,
-            overlap=overlap,
-            due=due,
-            params=params,
-            revision=revision,
-            again=again,
+        given = {
+            "overlap": overlap,
+            "due": due,
+            "params": params,
+            "revision": revision,
+            "again": again,
+        }
+        if idempotency_key is None:
+            return await self._run(name, self._desk, given)
+        site, codecs = manual_runs.site_of(self._desk), self._desk.codecs
+        receipts = Receipts.of(
+            site,
+            self.places.receipts_of(name),
+            (await user_of(self.client), "run", check_key(idempotency_key)),
+            given | {"params": plain_params(params or {})},
+            codecs.fingerprint if codecs else None,
         )
+        receipt = await receipts.once(
+            self.places.firings(name),
+            lambda client: self._run(name, evolve(self._desk, client=client), given),
+        )
+        assert receipt is not None
+        return started_id(created_id(receipt))
+
+    @recorded("schedule", "run")
+    async def _run(self, name: str, desk: EditContext, given: dict[str, Any]) -> StartedId:
+        return await manual_runs.run(desk, name, **given)
 
     async def plan_backfill(
         self,
@@ -623,6 +669,41 @@ class ScheduleStore:
                 state = None if kept is None else decode_state(kept.value, schedule.rule)
                 listed.append(self._listed(schedule, specs[key].mod_revision, state))
         return tuple(listed)
+
+    async def search(
+        self,
+        text: str = "",
+        *,
+        paused: bool | None = None,
+        after: str = "",
+        limit: int = PAGE_SCHEDULES,
+    ) -> SchedulePage:
+        """Return a page of schedules by name, each with its last run.
+
+        Args:
+            text: words that a schedule must all have in its name, function, queue or tags; case is
+                ignored.
+            paused: only those that are paused, or only the others; None for all.
+            after: the `after` of the previous page.
+            limit: how many a page has at most.
+        """
+        check_whole("limit", limit, 1, 1_000)
+        site = manual_runs.site_of(self._desk)
+        found = await find_matches(site, text, paused, after, limit)
+        names = [kv.key.removeprefix(self.places.specs).decode() for kv in found.specs]
+        states = await read_keys(self.client, [self.places.state(name) for name in names])
+
+        async def summary(at: int) -> Summary | None:
+            spec, kept = found.specs[at], states[at]
+            if (schedule := decode_schedule(spec.value)) is None:
+                return None
+            state = decode_state(kept.value, schedule.rule) if kept else None
+            listed = self._listed(schedule, spec.mod_revision, state)
+            drift = (await self.drift(names[at])).get(names[at])
+            return Summary(listed, await last_run(site, schedule, listed.state), drift)
+
+        summaries = tuple(filter(None, await with_each(range(len(names)), summary)))
+        return SchedulePage(summaries, found.count, names[-1] if found.has_more else "")
 
     async def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""

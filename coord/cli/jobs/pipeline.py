@@ -8,7 +8,6 @@ import click
 from coord.cli.jobs.application import check_option, named_codecs, using_catalog
 from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
-from coord.cli.jobs.known_names import known_option, warn_unknown
 from coord.cli.jobs.pipeline_show import show, wait
 from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.cli.jobs.redraw import shown, watch_option
@@ -157,7 +156,12 @@ async def explain(store: JobStore, form: Format, job: JobId) -> None:
 @click.argument("name")
 @click.option("--message", default="", help="A comment.")
 @click.option("--by", default="", help="Name to record.")
-@known_option
+@click.option(
+    "--known/--no-known",
+    "only_known",
+    default=True,
+    help="Refuse a signal that no gate of the pipeline has; this is the default.",
+)
 @with_job_store
 async def signal(
     store: JobStore, id_: str, name: str, message: str, by: str, only_known: bool
@@ -168,10 +172,7 @@ async def signal(
     Example:
         coord pipeline signal ID release --message "tested by ann"
     """
-    pipelines = _pipelines(store)
-    awaited = (await pipelines.spec(id_)).signal_names
-    warn_unknown("signal", name, awaited, only_known=only_known)
-    await pipelines.signal(id_, name, message, by)
+    await _pipelines(store).signal(id_, name, message, by, allow_unknown=not only_known)
     click.echo(f"signal {name} is set")
 
 

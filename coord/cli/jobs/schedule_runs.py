@@ -40,6 +40,11 @@ _AGAIN = click.option(
 @param_option
 @click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
 @_AGAIN
+@click.option(
+    "--idempotency-key",
+    metavar="KEY",
+    help="For 24 hours, a repetition with this key starts no further run, and prints the same id.",
+)
 @write_out()
 @with_schedules
 async def run(
@@ -50,6 +55,7 @@ async def run(
     params: Sequence[str],
     overlap: bool,
     again: bool,
+    idempotency_key: str | None,
 ) -> None:
     """Start the job or pipeline of a schedule now, paused or not, and print its id.
 
@@ -63,7 +69,9 @@ async def run(
         coord schedule run nightly --due 2026-11-20 --param region=us
     """
     given = parse_params(params, (await store.find(name)).schedule.params)
-    job_id = await store.run(name, overlap=overlap, due=due, params=given, again=again)
+    job_id = await store.run(
+        name, overlap=overlap, due=due, params=given, again=again, idempotency_key=idempotency_key
+    )
     if form is Format.JSON:
         print_json({"name": name, "job": str(job_id)})
     elif form is Format.TABLE:

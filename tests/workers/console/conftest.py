@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, context
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from coord import aio
@@ -85,7 +86,27 @@ def browse(
         TestClient(console_application(sessions, app=app), base_url=ADDRESS) as http,
         http.portal.wrap_async_context_manager(sessions),
     ):
+        http.event_hooks["response"].append(check_described)
         yield Browser(http, space, sessions)
+
+
+def check_described(reply: Any) -> None:
+    """Check that a successful answer of an operation is as OpenAPI describes it."""
+    from starlette.routing import compile_path
+
+    from coord.workers.console.openapi import answer_type
+    from coord.workers.console.routes import OPERATIONS
+
+    if reply.status_code != 200 or reply.headers.get("content-type") != "application/json":
+        return
+    asked = reply.request
+    for each in sorted(OPERATIONS, key=lambda each: each.released.count("{")):
+        paths = (f"/api/v1{each.path}", f"/api{each.released}")
+        if each.method == asked.method and any(
+            compile_path(path)[0].match(asked.url.path) for path in paths
+        ):
+            msgspec.json.decode(reply.read(), type=answer_type(each))
+            return
 
 
 @pytest.fixture

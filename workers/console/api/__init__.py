@@ -1,1 +1,1 @@
-"""The routes of the JSON API: one module per resource, each with a list `ROUTES`."""
+"""The operations of the HTTP API, in one module per resource; see `operation`."""

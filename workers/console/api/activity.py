@@ -1,18 +1,21 @@
-"""`/api/activity`: who has changed what, with the request that undoes it where there is one."""
+"""Who has changed what, with the request that undoes it where there is one."""
 
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.needs import Offer
-from coord.workers.console.responses import get, int_parameter
+from coord.workers.console.operation import (
+    After,
+    operation,
+)
 from coord.workers.jobs.activity import Activity
 
 PAGE_RECORDS = 100
 MARKS_MAX = 200
+_RECORD = {each.name: each.type for each in msgspec.structs.fields(Activity)}
 _OPPOSITES = {
     ("queue", "pause"): "resume",
     ("queue", "resume"): "pause",
@@ -20,16 +23,26 @@ _OPPOSITES = {
 }
 
 
-async def list_activity(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /activity",
+    released=True,
+    answer={"records": [_RECORD | {"id": str, "undo": Offer | None}], "after": str},
+)
+async def list_activity(
+    request: Request,
+    text: str = "",
+    kind: str | None = None,
+    name: str | None = None,
+    after: After = "",
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_RECORDS)] = PAGE_RECORDS,
+) -> dict[str, Any]:
     """Return the newest records that have all words of `text`, and the `kind` and `name` given."""
-    query, limit = request.query_params, int_parameter(request, "limit", PAGE_RECORDS, PAGE_RECORDS)
-    kind, name, after = query.get("kind"), query.get("name"), query.get("after")
     records: list[dict[str, Any]] = []
     changed_later: set[tuple[str, str]] = set()
     async for record_id, each in console_of(request).jobs.activity.newest():
         subjects = {(each.kind, one) for one in each.names}
         is_wanted = kind in (None, each.kind) and name in (None, *each.names)
-        if is_wanted and each.has(query.get("text", "")) and (not after or record_id < after):
+        if is_wanted and each.has(text) and (not after or record_id < after):
             if len(records) == limit:
                 return {"records": records, "after": records[-1]["id"]}
             is_last = each.count == 1 and not subjects & changed_later
@@ -76,6 +89,3 @@ async def _undo(console: Console, record: Activity) -> Offer | None:
     if opposite := _OPPOSITES.get((record.kind, record.action)):
         return Offer("Undo", f"{path}/{opposite}", question=f"{opposite.title()} {subject}?")
     return None
-
-
-ROUTES: list[Route] = [get("/api/activity", list_activity)]

@@ -1,14 +1,16 @@
-"""`/api/calendar`: when the schedules are due in the next 24 hours, and in a month."""
+"""When the schedules are due in the next 24 hours, and in a month."""
 
 import asyncio
 from typing import Any
 
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.workers.console.console import console_of
 from coord.workers.console.days import due_days, first_dues, month_of
-from coord.workers.console.responses import get
+from coord.workers.console.operation import (
+    JsonObject,
+    operation,
+)
 from coord.workers.schedules.schedule import Rule
 
 HOUR_MS = 3_600_000
@@ -17,6 +19,16 @@ SCHEDULES_MAX = 50  # only for programs that import it; all schedules are listed
 COUNT_MAX = 10  # due times counted in an hour; means "10 or more"
 
 
+@operation(
+    "GET /calendar",
+    released=True,
+    name="show_calendar",
+    answer={
+        "first_unix_ms": int,
+        "count_max": int,
+        "schedules": [{"name": str, "counts": list[int]}],
+    },
+)
 async def show(request: Request) -> dict[str, Any]:
     """Return the start of the current hour, and the schedules due in the next 24 hours."""
     store = console_of(request).schedules
@@ -32,18 +44,21 @@ async def show(request: Request) -> dict[str, Any]:
     return {"first_unix_ms": first_unix_ms, "count_max": COUNT_MAX, "schedules": found}
 
 
-async def show_month(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /calendar/month", released=True, answer={"month": str, "days": dict[str, list[JsonObject]]}
+)
+async def show_month(request: Request, month: str = "", zone: str = "UTC") -> dict[str, Any]:
     """Return the coming due times of all schedules that are not paused, by day of a month."""
-    store, zone = console_of(request).schedules, request.query_params.get("zone", "UTC")
+    store = console_of(request).schedules
     now_unix_ms = store.timer.now_unix_ms()
-    month = month_of(request.query_params.get("month", ""), zone, now_unix_ms)
+    dates = month_of(month, zone, now_unix_ms)
     days: dict[str, list[dict[str, Any]]] = {}
     for listed in await store.list():
         if not listed.schedule.paused:
-            for day, due in due_days(listed.schedule.rule, month, now_unix_ms).items():
+            for day, due in due_days(listed.schedule.rule, dates, now_unix_ms).items():
                 days.setdefault(day, []).append({"name": listed.schedule.name, **due})
         await asyncio.sleep(0)
-    return {"month": month[0].month, "days": days}
+    return {"month": dates[0].month, "days": days}
 
 
 def _by_hour(rule: Rule, now_unix_ms: int, first_unix_ms: int) -> list[int]:
@@ -53,6 +68,3 @@ def _by_hour(rule: Rule, now_unix_ms: int, first_unix_ms: int) -> list[int]:
         end = first_unix_ms + (hour + 1) * HOUR_MS - 1
         counts.append(len(first_dues(rule, start, end, COUNT_MAX)))
     return counts
-
-
-ROUTES: list[Route] = [get("/api/calendar", show), get("/api/calendar/month", show_month)]

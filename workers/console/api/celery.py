@@ -1,4 +1,4 @@
-"""`/api/celery`: the queues of Celery applications that use this cluster as their broker.
+"""The queues of Celery applications that use this cluster as their broker.
 
 `coord.celery` is built on this package, which must not import it. It is found by its entry point.
 """
@@ -8,15 +8,17 @@ from typing import Any
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.workers.console.console import console_of
-from coord.workers.console.responses import get
+from coord.workers.console.operation import (
+    operation,
+)
 from coord.workers.jobs.role_fallback import if_permitted
 
 GROUP = "coord.console"
 
 
+@operation("GET /celery", released=True, name="list_celery_queues")
 async def list_queues(request: Request) -> list[dict[str, Any]]:
     """Return all queues with their numbers of tasks; none if the user may not read them."""
     client, found = console_of(request).jobs.client, []
@@ -26,6 +28,3 @@ async def list_queues(request: Request) -> list[dict[str, Any]]:
             for space in await celery.celery_spaces(client):
                 found += await celery.celery_queues(client, space)
     return [msgspec.structs.asdict(queue) for queue in found]
-
-
-ROUTES: list[Route] = [get("/api/celery", list_queues)]

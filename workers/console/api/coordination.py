@@ -1,12 +1,12 @@
-"""`/api/keys`, `/api/leases`, `/api/locks` and `/api/services`. They change nothing."""
+"""Show keys, leases, locks and services. Nothing is changed."""
 
 import asyncio
 import heapq
 import re
-from typing import Any
+from typing import Annotated, Any
 
+import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.auth.places import SYSTEM
 from coord.client import ops
@@ -24,40 +24,54 @@ from coord.workers.console.coordination.display import (
 from coord.workers.console.coordination.folders import list_folder
 from coord.workers.console.coordination.key_space import KeySpace, prefix_span
 from coord.workers.console.coordination.locks import list_locks
-from coord.workers.console.responses import get, int_parameter
+from coord.workers.console.operation import (
+    After,
+    operation,
+)
 from coord.workers.views.redaction import redacted
 
 PAGE_ROWS = 50
-_REVISION_MAX = 2**63 - 1
+Revision = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
+_LEASE = {"id": str, "granted_ms": int, "remaining_ms": int, "count": int | None, "keys": list[str]}
+_INSTANCE = {"service": str, "address": str, "weight": float, "metadata": Any, "lease": str}
 _SESSION_MS_MAX = 60_000  # longer leases let records expire, and can have very many keys
 _KEYS_LISTED = 3
 
 
-async def keys(request: Request) -> dict[str, Any]:
+@operation("GET /keys", released=True, name="list_keys")
+async def keys(request: Request, prefix: str = "", after: After = "") -> dict[str, Any]:
     """Return a page of the keys and folders that begin with `prefix`."""
-    prefix, start = _key(request, "prefix"), _key(request, "after")
-    return await list_folder(await _space(request), prefix, start, PAGE_ROWS)
+    return await list_folder(await _space(request), parse_key(prefix), parse_key(after), PAGE_ROWS)
 
 
-async def history(request: Request) -> dict[str, Any]:
+@operation("GET /keys/history", released=True, name="list_versions")
+async def history(request: Request, key: str = "", after: Revision = 0) -> dict[str, Any]:
     """Return the versions of a `key`, newest first, from the revision `after` back."""
-    key, revision = _key(request, "key"), int_parameter(request, "after", 0, _REVISION_MAX)
-    if key >= SYSTEM:
+    if parse_key(key) >= SYSTEM:
         raise Refused("the keys of users and roles are not shown", ErrorCode.PERMISSION_DENIED)
-    return await read_versions(await _space(request), key, revision)
+    return await read_versions(await _space(request), parse_key(key), after)
 
 
-async def changes(request: Request) -> dict[str, Any]:
+@operation("GET /keys/changes", released=True, name="list_changes")
+async def changes(
+    request: Request, key: str = "", prefix: str = "", since: Revision = 0
+) -> dict[str, Any]:
     """Return the changes of a `key` or under a `prefix`, after the revision `since`."""
-    key, since = _key(request, "key"), int_parameter(request, "since", 0, _REVISION_MAX)
-    span = (key, ops.key_after(key)) if key else prefix_span(_key(request, "prefix"))
+    one = parse_key(key)
+    span = (one, ops.key_after(one)) if one else prefix_span(parse_key(prefix))
     return await read_changes(await _space(request), span, since)
 
 
-async def leases(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /leases",
+    released=True,
+    name="list_leases",
+    answer={"leases": [_LEASE], "count": int, "after": str},
+)
+async def leases(request: Request, after: After = "") -> dict[str, Any]:
     """Return a page of leases by id, the short ones with some of their keys."""
     client = (await _space(request)).client
-    start = _lease_id(request.query_params.get("after") or "0")
+    start = _lease_id(after or "0")
 
     async def read(lease: int) -> dict[str, Any]:
         reply = await client.time_to_live(lease)
@@ -73,29 +87,37 @@ async def leases(request: Request) -> dict[str, Any]:
     return {"leases": living, "count": len(ids), "after": after}
 
 
-async def lease(request: Request) -> dict[str, Any]:
+@operation("GET /leases/{id}", released=True, name="show_lease", answer=_LEASE | {"after": str})
+async def lease(request: Request, id: str, after: After = "") -> dict[str, Any]:
     """Return a lease with a page of its keys; `remaining_ms` is -1 once it has ended."""
-    client, start = (await _space(request)).client, _key(request, "after")
-    reply = await client.time_to_live(_lease_id(request.path_params["id"]), keys=True)
+    client, start = (await _space(request)).client, parse_key(after)
+    reply = await client.time_to_live(_lease_id(id), keys=True)
     page = heapq.nsmallest(PAGE_ROWS + 1, (key for key in reply.keys if key >= start))
     after = key_text(page.pop()) if len(page) > PAGE_ROWS else ""
     return _lease_json(reply, page) | {"after": after}
 
 
-async def locks(request: Request) -> dict[str, Any]:
+@operation("GET /locks", released=True, name="list_locks")
+async def locks(request: Request, prefix: str = "", after: After = "") -> dict[str, Any]:
     """Return a page of the locks, semaphores and elections under `prefix`."""
-    return await list_locks(await _space(request), _key(request, "prefix"), _key(request, "after"))
+    return await list_locks(await _space(request), parse_key(prefix), parse_key(after))
 
 
-async def services(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /services",
+    released=True,
+    name="list_services",
+    answer={"instances": [_INSTANCE], "is_partial": bool, "after": str},
+)
+async def services(request: Request, prefix: str = "", after: After = "") -> dict[str, Any]:
     """Return a page of the instances in the registry at `prefix`."""
-    space, prefix = await _space(request), _key(request, "prefix") or registry.PREFIX.encode()
-    low, high = prefix_span(prefix)
-    kvs = await space.read(max(low, _key(request, "after")), high, PAGE_ROWS + 1, keys_only=False)
+    space, place = await _space(request), parse_key(prefix) or registry.PREFIX.encode()
+    low, high = prefix_span(place)
+    kvs = await space.read(max(low, parse_key(after)), high, PAGE_ROWS + 1, keys_only=False)
     after = key_text(kvs.pop().key) if len(kvs) > PAGE_ROWS else ""
     instances = []
     for kv in kvs:
-        service, _, address = kv.key.removeprefix(prefix).partition(b"/")
+        service, _, address = kv.key.removeprefix(place).partition(b"/")
         if (instance := registry.decode(kv)) and instance.address.encode() == address:
             instances.append(
                 {
@@ -117,10 +139,6 @@ async def _space(request: Request) -> KeySpace:
     return await KeySpace.of(console_of(request).jobs)
 
 
-def _key(request: Request, name: str) -> bytes:
-    return parse_key(request.query_params.get(name, ""))
-
-
 def _lease_id(text: str) -> int:
     if not re.fullmatch("[0-7]?[0-9a-fA-F]{1,15}", text):
         raise Misuse(
@@ -137,14 +155,3 @@ def _lease_json(reply: LeaseTimeToLiveReply, shown: list[bytes]) -> dict[str, An
         "count": len(reply.keys),
         "keys": [key_text(key) for key in shown],
     }
-
-
-ROUTES: list[Route] = [
-    get("/api/keys", keys),
-    get("/api/keys/history", history),
-    get("/api/keys/changes", changes),
-    get("/api/leases", leases),
-    get("/api/leases/{id}", lease),
-    get("/api/locks", locks),
-    get("/api/services", services),
-]

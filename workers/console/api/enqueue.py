@@ -1,36 +1,78 @@
-"""`/api/jobs/start`: enqueue a job, or a copy of one with changed arguments."""
+"""Enqueue jobs, or a copy of one with changed arguments."""
 
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from attrs import evolve
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.errors import Misuse, Refused
 from coord.workers.app.catalog import Catalog
 from coord.workers.codecs.chain import unblocking
 from coord.workers.console.console import console_of
-from coord.workers.console.idempotency import Receipts, enqueue_once
-from coord.workers.console.responses import catalog_of, post, read_body
+from coord.workers.console.idempotency import IdempotencyKey, receipts_of
+from coord.workers.console.job_options import Options
+from coord.workers.console.operation import (
+    Body,
+    JsonObject,
+    adapter,
+    operation,
+)
+from coord.workers.console.responses import catalog_of
+from coord.workers.jobs import new_job
+from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import split_encoded
 from coord.workers.jobs.enqueue import enqueuing
 from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
 from coord.workers.jobs.lookup import JobStatus, find_surely
-from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.options import options_from_data
 from coord.workers.jobs.order import split_order
 from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.receipts import created_id
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.reconcile.merge import same
 from coord.workers.views.redaction import redacted, restored
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers
+
+BATCH_JOBS_MAX = 1_000
+
+
+class NewJob(Body, frozen=True):
+    """A call of the job function `name`, with its arguments by name.
+
+    `like` is the id of a job that gives its tags, limits and priority, and its hidden arguments.
+    """
+
+    name: Annotated[str, msgspec.Meta(examples=["total"])]
+    args: JsonObject = msgspec.field(default_factory=dict)
+    options: Options = msgspec.field(default_factory=Options)
+    like: str = ""
+
+
+class NewJobs(Body, frozen=True):
+    """Jobs to enqueue in order."""
+
+    jobs: Annotated[list[NewJob], msgspec.Meta(max_length=BATCH_JOBS_MAX)]
+
+
+class EnqueuedJob(msgspec.Struct):
+    """The id of the job. `warnings` are for people, such as about a queue without workers."""
+
+    id: str
+    warnings: list[str]
+
+
+class EnqueuedJobs(msgspec.Struct):
+    """The ids of the jobs, in the order of the request."""
+
+    ids: list[str]
+    warnings: list[str]
 
 
 class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -52,12 +94,44 @@ class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     options: dict[str, Any] = {}
 
 
-async def start(request: Request) -> dict[str, Any]:
+@operation("POST /jobs")
+async def enqueue_job(
+    request: Request, body: NewJob, idempotency_key: IdempotencyKey = ""
+) -> EnqueuedJob:
+    """Enqueue a job.
+
+    Its arguments are checked against its function, whose declared options apply.
+    """
+    found = await _enqueue(request, [body], idempotency_key)
+    return EnqueuedJob(found.ids[0], found.warnings)
+
+
+@operation("POST /batches")
+async def enqueue_batch(
+    request: Request, body: NewJobs, idempotency_key: IdempotencyKey = ""
+) -> EnqueuedJobs:
+    """Enqueue many jobs.
+
+    If one is invalid, none is enqueued. After any other error, a repetition with the same
+    Idempotency-Key enqueues only those that are missing.
+    """
+    return await _enqueue(request, body.jobs, idempotency_key)
+
+
+@adapter("POST /jobs/start")
+async def start(request: Request, body: StartBody, idempotency_key: str = "") -> EnqueuedJob:
     """Enqueue one job."""
-    body, key = await read_body(request, StartBody), request.headers.get("idempotency-key", "")
-    (job_id,), warnings = await enqueue_jobs(request, [body], key)
-    await console_of(request).jobs.activity.record("start", "job", job_id, body.name)
-    return {"id": str(job_id), "warnings": warnings}
+    (job_id,), warnings = await enqueue_jobs(request, [body], idempotency_key)
+    return EnqueuedJob(str(job_id), warnings)
+
+
+async def _enqueue(request: Request, jobs: Sequence[NewJob], key: str) -> EnqueuedJobs:
+    bodies = [
+        StartBody(job.name, job.args, like=job.like, options=msgspec.to_builtins(job.options))
+        for job in jobs
+    ]
+    ids, warnings = await enqueue_jobs(request, bodies, key)
+    return EnqueuedJobs(list(map(str, ids)), warnings)
 
 
 async def enqueue_jobs(
@@ -66,7 +140,7 @@ async def enqueue_jobs(
     """Check all jobs, and enqueue them with their declared options; return ids and warnings."""
     jobs, warnings = console_of(request).jobs, set[str]()
 
-    async def build() -> list[NewJob]:
+    async def build() -> list[new_job.NewJob]:
         catalog, workers = await asyncio.gather(catalog_of(request), _visible_workers(jobs.site))
         known = [each.known for each in workers if each.worker.given_queues]
         news = []
@@ -85,11 +159,19 @@ async def enqueue_jobs(
         )
         return news
 
+    async def enqueue_missing(missing: list[int], lease: int) -> None:
+        news = await build()
+        await jobs.enqueue_many(receipts.added_to(news[at], at, lease) for at in missing)
+
     if idempotency_key:
-        receipts = Receipts.of(request, idempotency_key, bodies, jobs.places.outbox)
-        ids = await enqueue_once(receipts, len(bodies), build)
+        receipts = receipts_of(request, idempotency_key, bodies, jobs.places.outbox)
+        found = await receipts.complete(len(bodies), enqueue_missing)
+        ids = [JobId.parse(created_id(each)) for each in found]
     else:
         ids = await jobs.enqueue_many(await build())
+    if is_person(""):
+        for job_id, body in zip(ids, bodies, strict=True):
+            await jobs.activity.record("start", "job", job_id, body.name)
     return ids, sorted(warnings)
 
 
@@ -101,7 +183,7 @@ async def _visible_workers(site: Site) -> Sequence[WorkerFunctions]:
 
 async def _new_job(
     site: Site, catalog: Catalog, known: Sequence[KnownFunctions | None], body: StartBody
-) -> NewJob:
+) -> new_job.NewJob:
     args, changes = body.args, dict[str, Any]({"queue": body.queue} if body.queue else {})
     if body.like:
         like = await find_surely(site, JobId.parse(body.like))
@@ -155,6 +237,3 @@ def _check_names(known: Sequence[KnownFunctions | None], name: str, args: dict[s
     faults = [each.fault(name, args) if each else "" for each in known]
     if all(faults):
         raise BadArguments(min(faults))
-
-
-ROUTES: list[Route] = [post("/api/jobs/start", start)]

@@ -1,15 +1,14 @@
-"""`/api/errors`: dead and retrying jobs by their kind of error; retry or discard a kind."""
+"""Dead and retrying jobs by their kind of error; retry or discard a kind."""
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
-from coord.workers.console.api.jobs import ACT_JOBS, Action, change_jobs
+from coord.workers.console.api.job_results import Id
+from coord.workers.console.api.jobs import ACT_JOBS, CHANGED, Action, change_jobs
 from coord.workers.console.console import console_of
-from coord.workers.console.responses import get, post, read_body
+from coord.workers.console.operation import JsonObject, Operation, operation
 from coord.workers.flows.suspensions import suspended_groups
 from coord.workers.jobs.encoded import described
 from coord.workers.jobs.error_groups import checked_groups, counts_between, jobs_of
@@ -33,10 +32,17 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     after: str = ""
 
 
-async def list_errors(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /errors",
+    released=True,
+    answer={"groups": list[JsonObject], "times": list[int], "suspended": list[JsonObject]},
+)
+async def list_errors(
+    request: Request, queue: tuple[str, ...] = (), name: str | None = None
+) -> dict[str, Any]:
     """Return the groups, largest first; each has the number of its jobs between all `times`."""
-    jobs, name = console_of(request).jobs, request.query_params.get("name")
-    queues = request.query_params.getlist("queue") or await jobs.queues()
+    jobs = console_of(request).jobs
+    queues = queue or await jobs.queues()
     groups = [each for each in await checked_groups(jobs.site, queues) if name in (None, each.name)]
     end = (jobs.site.timer.now_unix_ms() // _MINUTE_MS + 1) * _MINUTE_MS
     first = min((each.first_unix_ms for each in groups if each.first_unix_ms), default=end)
@@ -50,30 +56,28 @@ async def list_errors(request: Request) -> dict[str, Any]:
     return {"groups": shown, "times": list(times), "suspended": msgspec.to_builtins(suspended)}
 
 
-async def show_cause(request: Request) -> dict[str, str]:
+@operation("GET /jobs/{id}/cause", released=True, answer={"cause": str})
+async def show_cause(request: Request, id: Id) -> dict[str, str]:
     """Return the last error of a job with its traceback; "" if the job is gone."""
-    found = await find(console_of(request).jobs.site, JobId.parse(request.path_params["id"]))
+    found = await find(console_of(request).jobs.site, JobId.parse(id))
     history = found.job.history if found and found.job else ()
     return {"cause": described(history[-1].cause) if history else ""}
 
 
-def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
-    async def change(request: Request) -> dict[str, Any]:
-        console, body = console_of(request), await read_body(request, GroupBody)
-        group_id, until_unix_ms = request.path_params["id"], max(body.until_unix_ms, 0)
+def _change(verb: str, action: Action) -> Operation:
+    async def change(request: Request, id: str, body: GroupBody) -> JsonObject:
+        """Change the next jobs of a group; return how many, and where to continue."""
+        console, until_unix_ms = console_of(request), max(body.until_unix_ms, 0)
         state = State.LATER if action == "wake" else State.DEAD
         ids, after = await jobs_of(
-            console.jobs.site, group_id, ACT_JOBS, body.after, until_unix_ms, state=state
+            console.jobs.site, id, ACT_JOBS, body.after, until_unix_ms, state=state
         )
         return await change_jobs(console, action, ids, only_dead=True) | {"after": after}
 
-    return change
+    route = f"POST /errors/{{id}}/{verb}"
+    return operation(route, released=True, name=f"{verb}_group", answer=CHANGED)(change)
 
 
-ROUTES: list[Route] = [
-    get("/api/errors", list_errors),
-    get("/api/jobs/{id}/cause", show_cause),
-    post("/api/errors/{id}/retry", _change("retry")),
-    post("/api/errors/{id}/discard", _change("delete")),
-    post("/api/errors/{id}/wake", _change("wake")),
-]
+retry_group = _change("retry", "retry")
+discard_group = _change("discard", "delete")
+wake_group = _change("wake", "wake")

@@ -1,16 +1,18 @@
-"""`/api/jobs/{id}/...`: signal, wake, redo, answer and resolve a durable function."""
+"""Signal, wake, redo, answer and resolve a durable function."""
 
 from typing import Any, Literal
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.errors import Refused
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import sealer
+from coord.workers.console.api.job_results import Id
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.responses import post, read_body, rounding_warnings
+from coord.workers.console.idempotency import IdempotencyKey, receipts_of
+from coord.workers.console.operation import Body, Done, JsonObject, adapter, operation
+from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.step_attempts import read_attempts
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore, FlowView
@@ -28,6 +30,14 @@ class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     signal: str
     value: Any = None
     idempotency_key: str | None = None
+    plaintext: bool = False
+
+
+class JobSignal(Body, frozen=True):
+    """A signal. `plaintext` allows an unencrypted value for an encrypted function."""
+
+    name: str
+    value: Any = None
     plaintext: bool = False
 
 
@@ -76,75 +86,96 @@ def _last_change(view: FlowView) -> int:
     return max((each.order for each in view.records.values()), default=0)
 
 
-async def _check_unchanged(request: Request, last_change: int | None) -> None:
+async def _check_unchanged(request: Request, job: str, last_change: int | None) -> None:
     """Refuse to mend a journal that is no longer the one that the person saw."""
-    flows, job = _flows(console_of(request)), request.path_params["id"]
+    flows = _flows(console_of(request))
     if last_change is not None and last_change != _last_change(await flows.view(job)):
         raise Refused(f"job {job} has continued meanwhile; check its journal again")
 
 
-async def signal(request: Request) -> StoredSignal:
-    """Send a signal."""
-    console, body = console_of(request), await read_body(request, SignalBody)
-    return await send_signal(request, body, console.jobs.client, console.user)
-
-
-async def send_signal(
-    request: Request, body: SignalBody, client: JobClient, by: str = ""
+@operation("POST /jobs/{id}/signals")
+async def signal_job(
+    request: Request, id: Id, body: JobSignal, idempotency_key: IdempotencyKey = ""
 ) -> StoredSignal:
-    """Encode a signal for the job in the path of a request, and send it through a client."""
+    """Send a signal to a durable function, which need not wait for it yet."""
+    jobs, queue = console_of(request).jobs, JobId.parse(id).queue
+    signal, sent = SignalBody(body.name, body.value, None, body.plaintext), StoredSignal(None, [])
+
+    async def send(client: JobClient) -> None:
+        nonlocal sent
+        sent = await _send(request, id, signal, client)
+
+    if idempotency_key:
+        place = jobs.places.receipts + f"{queue}:/".encode()
+        await receipts_of(request, idempotency_key, body, place).once(jobs.places.signals, send)
+    else:
+        await send(jobs.client)
+    return sent
+
+
+@adapter("POST /jobs/{id}/signal")
+async def signal(request: Request, id: Id, body: SignalBody) -> StoredSignal:
+    """Send a signal."""
+    return await _send(request, id, body, console_of(request).jobs.client)
+
+
+async def _send(request: Request, job: str, body: SignalBody, client: JobClient) -> StoredSignal:
     console = console_of(request)
     site, seal = console.jobs.site, sealer(await _codecs_for(request, body))
-    found = await find_if_allowed(site, JobId.parse(request.path_params["id"]))
+    found = await find_if_allowed(site, JobId.parse(job))
     await JobStore(client, site.places, site.timer, seal=seal).signal(
-        request.path_params["id"],
-        body.signal,
-        body.value,
-        by=by,
-        idempotency_key=body.idempotency_key,
+        job, body.signal, body.value, by=console.person, idempotency_key=body.idempotency_key
     )
     warnings = (signal_warning(found, body.signal), *rounding_warnings(request))
     return StoredSignal(is_awaited(found, body.signal), list(filter(None, warnings)))
 
 
-async def wake(request: Request) -> dict[str, Any]:
+@operation("POST /jobs/{id}/wake", released=True, name="wake_job", answer={"state": str})
+async def wake(request: Request, id: Id) -> JsonObject:
     """Run a job now that waits for a time."""
-    console, job_id = console_of(request), JobId.parse(request.path_params["id"])
-    return {"state": (await console.jobs.wake(job_id, by=console.user)).value}
+    console = console_of(request)
+    return {"state": (await console.jobs.wake(JobId.parse(id), by=console.user)).value}
 
 
-async def redo(request: Request) -> dict[str, Any]:
-    """Forget the records from a step on."""
-    console, body = console_of(request), await read_body(request, StepBody)
-    await _check_unchanged(request, body.last_change)
-    job = request.path_params["id"]
-    return {"forgotten": await _flows(console).redo(job, body.step, by=console.user)}
+@operation("POST /jobs/{id}/redo", released=True, name="redo_step", answer={"forgotten": Any})
+async def redo(request: Request, id: Id, body: StepBody) -> JsonObject:
+    """Forget the records of a durable function from a step on."""
+    console = console_of(request)
+    await _check_unchanged(request, id, body.last_change)
+    return {"forgotten": await _flows(console).redo(id, body.step, by=console.user)}
 
 
-async def answer(request: Request) -> dict[str, Any]:
+@operation(
+    "POST /jobs/{id}/answer",
+    released=True,
+    name="answer_step",
+    answer={"step": str, "warnings?": list[str]},
+)
+async def answer(request: Request, id: Id, body: StepBody) -> JsonObject:
     """Set the result of a step."""
-    console, body = console_of(request), await read_body(request, StepBody)
-    job, flows = request.path_params["id"], _flows(console, await _codecs_for(request, body))
-    await _check_unchanged(request, body.last_change)
-    step = await flows.answer(job, body.step, body.value, by=console.user)
+    console = console_of(request)
+    flows = _flows(console, await _codecs_for(request, body))
+    await _check_unchanged(request, id, body.last_change)
+    step = await flows.answer(id, body.step, body.value, by=console.user)
     warnings = rounding_warnings(request)
     return {"step": step} | ({"warnings": warnings} if warnings else {})
 
 
-async def resolve(request: Request) -> dict[str, Any]:
+@operation("POST /jobs/{id}/resolve", released=True, name="resolve_job")
+async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
     """Decide about the call at which a job is suspended."""
-    console, body = console_of(request), await read_body(request, ChoiceBody)
-    await _check_unchanged(request, body.last_change)
-    await _flows(console).resolve(request.path_params["id"], body.choice, by=console.user)
-    return {}
+    console = console_of(request)
+    await _check_unchanged(request, id, body.last_change)
+    await _flows(console).resolve(id, body.choice, by=console.user)
+    return Done()
 
 
-async def resolve_all(request: Request) -> dict[str, Any]:
+@operation("POST /jobs/{id}/resolve/all", released=True, answer={"done": int})
+async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> JsonObject:
     """Decide about all jobs that are suspended for the same cause as this one."""
-    console, body = console_of(request), await read_body(request, ChoiceBody)
-    job = request.path_params["id"]
-    await _check_unchanged(request, body.last_change)
-    return {"done": await _flows(console).resolve_all(job, body.choice, by=console.user)}
+    console = console_of(request)
+    await _check_unchanged(request, id, body.last_change)
+    return {"done": await _flows(console).resolve_all(id, body.choice, by=console.user)}
 
 
 async def _codecs_for(request: Request, body: SignalBody | StepBody) -> Codecs | None:
@@ -162,13 +193,3 @@ async def _codecs_for(request: Request, body: SignalBody | StepBody) -> Codecs |
 def _flows(console: Console, codecs: Codecs | None = None) -> FlowStore:
     jobs = console.jobs
     return FlowStore(jobs.client, jobs.places, jobs.site.timer, codecs)
-
-
-ROUTES: list[Route] = [
-    post("/api/jobs/{id}/signal", signal),
-    post("/api/jobs/{id}/wake", wake),
-    post("/api/jobs/{id}/redo", redo),
-    post("/api/jobs/{id}/answer", answer),
-    post("/api/jobs/{id}/resolve", resolve),
-    post("/api/jobs/{id}/resolve/all", resolve_all),
-]

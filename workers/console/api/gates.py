@@ -1,16 +1,15 @@
-"""`/api/gates`: each condition with value and target; set, open, shut, signal."""
+"""Show gates with the value and target of each condition; set, open, shut and signal them."""
 
 from typing import Any, Literal
 
 import msgspec
 from msgspec.structs import replace
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.errors import Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
-from coord.workers.console.responses import get, post, read_body
+from coord.workers.console.operation import JsonObject, operation
 from coord.workers.gates.conditions import Condition
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate
@@ -19,6 +18,7 @@ from coord.workers.views.gate_text import explanation_json, gate_json
 from coord.workers.views.redaction import restored
 
 EXPLAINED_MAX = 100  # gates of a listing; the others are named with their state only
+_GATE = {"name": str, "signals?": list[str]}
 
 
 class Signalled(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,6 +61,7 @@ class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A body without a field."""
 
 
+@operation("GET /gates", released=True, answer=[_GATE])
 async def list_gates(request: Request) -> list[dict[str, Any]]:
     """Return all gates by name, the first hundred with what each waits for."""
     gates, told = console_of(request).gates, []
@@ -75,69 +76,71 @@ async def list_gates(request: Request) -> list[dict[str, Any]]:
     return told
 
 
-async def show_gate(request: Request) -> dict[str, Any]:
+@operation("GET /gates/{name}", released=True, answer=_GATE | {"history": list[JsonObject]})
+async def show_gate(request: Request, name: str) -> dict[str, Any]:
     """Return one gate, what it waits for, and what happened to it."""
-    gates, name = console_of(request).gates, request.path_params["name"]
+    gates = console_of(request).gates
     found = _explained(await gates.explain(name))
     return {**found, "history": as_json(await gates.history(name))}
 
 
-async def set_gate(request: Request) -> dict[str, Any]:
+@operation("POST /gates/{name}/set", released=True, answer=_GATE)
+async def set_gate(request: Request, name: str, body: Declared) -> dict[str, Any]:
     """Declare a gate, or set it anew; without `keep` it is shut, and its signals are gone."""
-    console, name = console_of(request), request.path_params["name"]
-    said = await read_body(request, Declared)
-    note = said.note
-    if said.is_new and any(each.name == name for each, _ in await console.gates.list()):
+    console = console_of(request)
+    note = body.note
+    if body.is_new and any(each.name == name for each, _ in await console.gates.list()):
         raise Refused(f"there is already a gate {name}")
-    if said.before is not None:
+    if body.before is not None:
         stored = (await console.gates.explain(name)).gate
-        if said.before not in (stored, replace(stored, note=hide_url_secrets(stored.note))):
+        if body.before not in (stored, replace(stored, note=hide_url_secrets(stored.note))):
             raise Refused(f"gate {name} was changed meanwhile; load it again")
         note = str(restored({"note": note}, {"note": stored.note})["note"])
     gate = Gate(
         name=name,
-        condition=said.condition,
-        queue=said.queue,
-        rearm=said.rearm,
+        condition=body.condition,
+        queue=body.queue,
+        rearm=body.rearm,
         note=note,
-        hold_returned=said.hold_returned,
-        admit_late=said.admit_late,
+        hold_returned=body.hold_returned,
+        admit_late=body.admit_late,
     )
-    await console.gates.set(gate, console.user, keep=said.keep)
+    await console.gates.set(gate, console.user, keep=body.keep)
     return _explained(await console.gates.explain(name))
 
 
-async def signal(request: Request) -> dict[str, Any]:
+@operation("POST /gates/{name}/signal", released=True, name="signal_gate", answer=_GATE)
+async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]:
     """Give a signal to a gate, or take it back."""
-    console, name = console_of(request), request.path_params["name"]
-    said = await read_body(request, Signalled)
-    await _check_unchanged(request, said.since_unix_ms)
-    if said.withdraw:
-        await console.gates.withdraw(name, said.signal)
+    console = console_of(request)
+    await _check_unchanged(request, name, body.since_unix_ms)
+    if body.withdraw:
+        await console.gates.withdraw(name, body.signal)
     else:
-        await console.gates.signal(name, said.signal, said.message, console.user)
+        await console.gates.signal(name, body.signal, body.message, console.user)
     return _explained(await console.gates.explain(name))
 
 
-async def open_gate(request: Request) -> dict[str, Any]:
+@operation("POST /gates/{name}/open", released=True, answer=_GATE)
+async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, Any]:
     """Open a gate by hand."""
-    console, name = console_of(request), request.path_params["name"]
-    await _check_unchanged(request, (await read_body(request, ShownGate)).since_unix_ms)
+    console = console_of(request)
+    await _check_unchanged(request, name, body.since_unix_ms)
     await console.gates.open(name, console.user)
     return _explained(await console.gates.explain(name))
 
 
-async def shut_gate(request: Request) -> dict[str, Any]:
+@operation("POST /gates/{name}/shut", released=True, answer=_GATE)
+async def shut_gate(request: Request, name: str, body: Nothing) -> dict[str, Any]:
     """Shut a gate by hand; what it waits for may open it again at once."""
-    console, name = console_of(request), request.path_params["name"]
-    await read_body(request, Nothing)
+    console = console_of(request)
     await console.gates.shut(name, console.user)
     return _explained(await console.gates.explain(name))
 
 
-async def _check_unchanged(request: Request, since_unix_ms: int | None) -> None:
+async def _check_unchanged(request: Request, name: str, since_unix_ms: int | None) -> None:
     """Refuse to release the next batch in place of the one that the person saw."""
-    gates, name = console_of(request).gates, request.path_params["name"]
+    gates = console_of(request).gates
     if (
         since_unix_ms is not None
         and since_unix_ms != (await gates.explain(name)).state.since_unix_ms
@@ -147,13 +150,3 @@ async def _check_unchanged(request: Request, since_unix_ms: int | None) -> None:
 
 def _explained(found: GateExplanation) -> dict[str, Any]:
     return {**explanation_json(found), "signals": list(found.signals)}
-
-
-ROUTES: list[Route] = [
-    get("/api/gates", list_gates),
-    get("/api/gates/{name}", show_gate),
-    post("/api/gates/{name}/set", set_gate),
-    post("/api/gates/{name}/signal", signal),
-    post("/api/gates/{name}/open", open_gate),
-    post("/api/gates/{name}/shut", shut_gate),
-]

@@ -1,27 +1,24 @@
-"""`/api/jobs`: search, show, retry, wake, cancel and delete jobs, by id or all that match."""
+"""Search, show, retry, wake, cancel and delete jobs, by id or all that match."""
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
-from typing import Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.app.json_form import as_json
 from coord.workers.console.api.flows import journal_of
+from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import Match
+from coord.workers.console.operation import After, Body, JsonObject, Operation, operation
 from coord.workers.console.responses import (
     ACCESS_STATUS,
     event_stream,
-    get,
-    int_parameter,
-    post,
-    read_body,
     server_event,
 )
 from coord.workers.jobs.cancellation import WAITING
@@ -64,7 +61,47 @@ COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
 """States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
 
 
-class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+JOB_ROW = {
+    **{"id": str, "queue": str, "state": str, "name": str, "attempt": int, "worker": str},
+    **{"attempts_max": int | None, "tags": list[str], "args": str, "signals": list[str]},
+    **{"created_unix_ms": int, "due_unix_ms": int, "ended_unix_ms": int, "why": str},
+}
+CHANGED = {"done": int, "refused": [{"id": str, "error": str}], "after": str}
+_DETAILS = {
+    **{"id": str, "state": str, "job": JsonObject | None, "ending": JsonObject | None},
+    **{"attempts": list[JsonObject], "progress": JsonObject | None, "started_unix_ms": int},
+    **{"waits_for": list[JsonObject], "journal": JsonObject | None, "is_cut": bool},
+    **{"stage": str, "pipeline": JsonObject | None, "can": list[Action]},
+}
+
+
+class CancelJob(Body, frozen=True):
+    """Why a job is cancelled."""
+
+    reason: str = ""
+
+
+class CancelledJob(msgspec.Struct):
+    """The state after the request. A running job was asked to stop; an ended one is unchanged."""
+
+    state: JobState
+
+
+class LogPiece(msgspec.Struct):
+    """A piece of the log of an attempt, which begins at the byte `start`."""
+
+    attempt: int
+    start: int
+    text: str
+
+
+class LogEnd(msgspec.Struct):
+    """The end of a log; `error` is empty unless it could not be followed."""
+
+    error: str
+
+
+class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The jobs to change.
 
     Attributes:
@@ -82,13 +119,25 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     only_dead: bool = False
 
 
-async def list_jobs(request: Request) -> dict[str, Any]:
-    """Return a page of jobs, and where the next page starts."""
-    console = console_of(request)
-    limit = int_parameter(request, "limit", PAGE_JOBS, PAGE_JOBS_MAX)
-    match, after = _match_of(request), request.query_params.get("after")
-    if request.query_params.get("order") == "newest":
-        found = await _newest(console, match, limit, after or "")
+ActionBody = JobsToChange
+
+
+@operation(
+    "GET /jobs", released=True, query=Match, answer={"jobs": [JOB_ROW], "after": str, "left?": int}
+)
+async def list_jobs(
+    request: Request,
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_JOBS_MAX)] = PAGE_JOBS,
+    after: After = "",
+    order: Literal["newest"] | None = None,
+) -> JsonObject:
+    """Return a page of the jobs that match, by queue and state or the newest first.
+
+    A page may be short; the list ends when `after` is empty.
+    """
+    console, match = console_of(request), _match_of(request)
+    if order:
+        found = await _newest(console, match, limit, after)
         jobs = await _with_causes(console, Page(found.jobs, found.after))
         return {"jobs": [job_row(each) for each in jobs], "after": found.after, "left": found.left}
     page = await _search(console, match, frozenset(State), limit, after)
@@ -96,7 +145,13 @@ async def list_jobs(request: Request) -> dict[str, Any]:
     return {"jobs": [job_row(found) for found in jobs], "after": page.after}
 
 
-async def count_jobs(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /bulk/jobs/count",
+    released="/jobs/count",
+    query=Match,
+    answer={"count": int, "after": str, "revision": int},
+)
+async def count_jobs(request: Request, after: After = "") -> dict[str, Any]:
     """Return how many of the next 2,000 jobs match, and where to continue counting.
 
     A change with the first `revision` as its `until_revision` affects only jobs that were counted.
@@ -108,15 +163,17 @@ async def count_jobs(request: Request) -> dict[str, Any]:
         counts = [await console.jobs.counts(name) for name in names]
         count = sum(each[state] for each in counts for state in match.state)
         return {"count": count, "after": "", "revision": revision}
-    after = request.query_params.get("after")
     page = await _search(console, match, frozenset(State), COUNT_JOBS, after)
     return {"count": len(page.jobs), "after": page.after, "revision": revision}
 
 
-async def show_job(request: Request) -> dict[str, Any]:
-    """Return all details of a job, and what it waits for."""
-    console, full = console_of(request), "full" in request.query_params
-    job_id = JobId.parse(request.path_params["id"])
+@operation("GET /jobs/{id}/details", released="/jobs/{id}", answer=_DETAILS)
+async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, Any]:
+    """Return all details of a job, and what it waits for.
+
+    Secrets are hidden, and long values are shortened unless `full` is true.
+    """
+    console, job_id = console_of(request), JobId.parse(id)
     found = await find_surely(console.jobs.site, job_id)
     details = job_json(found)
     details["run"] = redacted(found.job and run_of(found.job))
@@ -147,10 +204,10 @@ async def show_job(request: Request) -> dict[str, Any]:
     }
 
 
-async def follow_output(request: Request) -> Response:
+@operation("GET /jobs/{id}/log", released=True, events={"log": LogPiece, "end": LogEnd})
+async def follow_output(request: Request, id: Id) -> Response:
     """Send the log of a running job as it is written, as server-sent events."""
-    console = console_of(request)
-    job_id = JobId.parse(request.path_params["id"])
+    console, job_id = console_of(request), JobId.parse(id)
     await find_surely(console.jobs.site, job_id)
 
     async def events() -> AsyncGenerator[bytes, None]:
@@ -159,21 +216,26 @@ async def follow_output(request: Request) -> Response:
             async with aclosing(follow_log(console.jobs, job_id)) as pieces:
                 async for piece in pieces:
                     text = hide_url_secrets(piece.data.decode(errors="backslashreplace"))
-                    log = {"attempt": piece.attempt, "start": piece.start, "text": text}
-                    yield server_event("log", log)
+                    yield server_event("log", LogPiece(piece.attempt, piece.start, text))
         except CoordError as error:  # such as a missing permission to ask the worker for the log
             why = str(error)
-        yield server_event("end", {"error": why})
+        yield server_event("end", LogEnd(why))
 
     return event_stream(events())
 
 
-def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
-    """Return the handler of an action."""
+@operation("POST /jobs/{id}/cancel")
+async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
+    """Cancel a job."""
+    console = console_of(request)
+    state = await console.jobs.cancel(id, body.reason or f"by {console.user}")
+    return CancelledJob(state.label)
 
-    async def change(request: Request) -> dict[str, Any]:
-        """Change the jobs; return how many, the refused ones, and where to continue."""
-        console, body = console_of(request), await read_body(request, ActionBody)
+
+def _change(action: Action) -> Operation:
+    async def change(request: Request, body: JobsToChange) -> JsonObject:
+        """Change many jobs; return how many, the refused ones, and where to continue."""
+        console = console_of(request)
         if bool(body.ids) == (body.match is not None) or len(body.ids) > IDS_MAX:
             raise Misuse(
                 f"the body needs up to {IDS_MAX} ids, or a match", ErrorCode.INVALID_OPTION
@@ -186,7 +248,11 @@ def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
         changed = await change_jobs(console, action, ids, body.reason, only_dead=body.only_dead)
         return changed | {"after": after}
 
-    return change
+    route, old = f"POST /bulk/jobs/{action}", f"/jobs/{action}"
+    return operation(route, released=old, name=f"{action}_jobs", answer=CHANGED)(change)
+
+
+retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_change, get_args(Action))
 
 
 async def change_jobs(
@@ -265,11 +331,11 @@ async def running_since(console: Console, found: JobStatus) -> int:
 
 
 async def _search(
-    console: Console, match: Match, among: frozenset[State], limit: int, after: str | None
+    console: Console, match: Match, among: frozenset[State], limit: int, after: str
 ) -> Page:
     queues = sorted(match.queue or await console.jobs.queues())
     states = among & set(match.state) if match.state else among
-    return await search(console.jobs.site, queues, states, match, limit, after or "")
+    return await search(console.jobs.site, queues, states, match, limit, after)
 
 
 async def _with_causes(console: Console, page: Page) -> list[JobStatus]:
@@ -328,8 +394,6 @@ def _match_of(request: Request) -> Match:
     fields: dict[str, Any] = {
         name: query[name].strip() for name in query if name not in ("after", "limit", "order")
     }
-    if query.get("order", "newest") != "newest":
-        raise Misuse("order: only newest is possible", ErrorCode.INVALID_OPTION)
     if (
         unknown := set(query.getlist("state"))
         - {state.label for state in State}
@@ -343,15 +407,3 @@ def _match_of(request: Request) -> Match:
         return msgspec.convert(fields, Match, strict=False)
     except msgspec.ValidationError as error:
         raise Misuse(str(error), ErrorCode.INVALID_OPTION) from None
-
-
-ROUTES: list[Route] = [
-    get("/api/jobs", list_jobs),
-    get("/api/jobs/count", count_jobs),
-    post("/api/jobs/retry", _change("retry")),
-    post("/api/jobs/cancel", _change("cancel")),
-    post("/api/jobs/delete", _change("delete")),
-    post("/api/jobs/wake", _change("wake")),
-    get("/api/jobs/{id}", show_job),
-    get("/api/jobs/{id}/log", follow_output),
-]

@@ -1,19 +1,32 @@
-"""`/api/overview`: the state of the cluster, and what needs the attention of a person."""
+"""The state of the cluster, and what needs the attention of a person."""
 
 from typing import Any
 
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.workers.app import json_form
 from coord.workers.console.api.activity import marks_since
 from coord.workers.console.api.statistics import last_hour
 from coord.workers.console.console import console_of
-from coord.workers.console.needs import find_needs
-from coord.workers.console.responses import get
+from coord.workers.console.needs import Need, find_needs
+from coord.workers.console.operation import JsonObject, operation
+from coord.workers.console.overview_cache import Sample
 from coord.workers.overview.text import as_json, head
 
 
+@operation(
+    "GET /overview",
+    released=True,
+    name="show_overview",
+    answer={
+        "head": [{"text": str, "bad": bool}],
+        "needs": list[Need],
+        "queues_count": int,
+        "last_hour": JsonObject,
+        "samples": list[Sample],
+        "marks": list[JsonObject],
+    },
+)
 async def show(request: Request) -> dict[str, Any]:
     """Return what `coord top` shows, what needs attention, and samples for the charts."""
     console = console_of(request)
@@ -30,6 +43,3 @@ async def show(request: Request) -> dict[str, Any]:
             min((each.unix_ms for each in console.overviews.samples), default=overview.unix_ms),
         ),
     }
-
-
-ROUTES: list[Route] = [get("/api/overview", show)]

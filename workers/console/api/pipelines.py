@@ -1,19 +1,106 @@
-"""`/api/pipelines`: the stages of pipelines and what they wait for; approve, cancel, retry."""
+"""Start, list, follow, approve, cancel and retry pipelines."""
 
-from typing import Any
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Annotated, Any, Literal
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
-from coord.workers.console.api import stages
+from coord.errors import Misuse, Refused
+from coord.workers.app.pipeline_data import pipeline_from
+from coord.workers.codecs.chain import unblocking
+from coord.workers.console.api.job_results import decoding_codecs, explaining_codecs, json_value
 from coord.workers.console.console import console_of
-from coord.workers.console.responses import get, int_parameter, post, read_body
+from coord.workers.console.idempotency import IdempotencyKey, receipts_of
+from coord.workers.console.operation import (
+    After,
+    Body,
+    JsonObject,
+    Wait,
+    adapter,
+    operation,
+)
+from coord.workers.console.responses import catalog_of
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.receipts import created_id
+from coord.workers.jobs.run_info import local_time
+from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
 
 PAGE_PIPELINES = 50
 SEARCHED_PIPELINES = 1_000  # by one request with a filter
+RESULTS_BYTES_MAX = 32_000_000
+Id = Annotated[str, msgspec.Meta(description="The id of a pipeline.")]
+_EXAMPLE = {"name": "report", "stages": [{"name": "sum", "jobs": [{"name": "total"}]}]}
+
+
+class NewPipeline(Body, frozen=True):
+    """A pipeline as in a JSON file, with the day or time and the parameters for `ctx.run`."""
+
+    pipeline: Annotated[JsonObject, msgspec.Meta(examples=[_EXAMPLE])]
+    due: str | None = None
+    zone: str = "UTC"
+    params: JsonObject | None = None
+
+
+class StartedPipeline(msgspec.Struct):
+    """The id of the pipeline. `warnings` are for people, such as about unknown functions."""
+
+    id: str
+    warnings: list[str]
+
+
+class Stage(msgspec.Struct):
+    """A stage; `error` is empty unless it has gone wrong."""
+
+    name: str
+    state: StageState
+    error: str
+
+
+class Pipeline(msgspec.Struct):
+    """A pipeline; `error` is empty unless it has gone wrong."""
+
+    id: str
+    name: str
+    state: RunState
+    ended: bool
+    error: str
+    stages: list[Stage]
+
+
+class StageResults(msgspec.Struct):
+    """The results of the jobs of a stage that have succeeded."""
+
+    results: list[Any]
+
+
+class PipelineSignal(Body, frozen=True):
+    """A signal for the gates of a pipeline, with a message for people."""
+
+    name: str
+    message: str = ""
+
+
+class CancelPipeline(Body, frozen=True):
+    """Why a pipeline is cancelled; `hard` also stops the stages that always run."""
+
+    reason: str = ""
+    hard: bool = False
+
+
+class RetryPipeline(Body, frozen=True):
+    """The first stage to retry. `again` repeats successful jobs; `overlap` ignores other runs."""
+
+    stage: str = ""
+    again: bool = False
+    overlap: bool = False
+    removed: tuple[str, ...] | None = None
 
 
 class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -23,36 +110,33 @@ class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     message: str = ""
 
 
-class CancelBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Why and how a pipeline is cancelled; see `PipelineStore.cancel`."""
+class ChangedPipeline(msgspec.Struct):
+    """The change of the pipeline with this id is stored."""
 
-    reason: str = ""
-    hard: bool = False
-
-
-class RetryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What to run again; see `PipelineStore.retry`."""
-
-    stage: str = ""
-    again: bool = False
-    overlap: bool = False
-    removed: tuple[str, ...] | None = None
+    id: str
 
 
-async def list_pipelines(request: Request) -> dict[str, Any]:
+CancelBody, RetryBody = CancelPipeline, RetryPipeline
+_RUN = {"id": str, "name": str, "state": str}
+
+
+@operation("GET /pipelines", released=True, answer={"pipelines": [_RUN], "after": str})
+async def list_pipelines(
+    request: Request,
+    ended: bool = False,
+    text: str = "",
+    order: Literal["oldest", "newest"] = "oldest",
+    after: After = "",
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_PIPELINES)] = PAGE_PIPELINES,
+) -> dict[str, Any]:
     """Return a page of the running pipelines, or with `ended` of those that have ended.
 
     With `text`, only those that have each of its words in their title or state.
     """
-    limit = int_parameter(request, "limit", PAGE_PIPELINES, PAGE_PIPELINES)
-    query = request.query_params
-    words = query.get("text", "").casefold().split()
+    words = text.casefold().split()
     searched = SEARCHED_PIPELINES if words else limit
     read = await console_of(request).pipelines.list(
-        ended="ended" in query,
-        limit=searched,
-        after=query.get("after", ""),
-        newest_first=query.get("order") == "newest",
+        ended=ended, limit=searched, after=after, newest_first=order == "newest"
     )
     found = [
         (pipeline_id, run)
@@ -63,49 +147,132 @@ async def list_pipelines(request: Request) -> dict[str, Any]:
     return {"pipelines": [redacted_pipeline(run_json(*each)) for each in found], "after": after}
 
 
-async def show_pipeline(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /pipelines/{id}/details",
+    released="/pipelines/{id}",
+    answer=_RUN | {"stages": [{"name": str, "state": str, "needs": list[str]}]},
+)
+async def show_pipeline(request: Request, id: Id, brief: bool = False) -> dict[str, Any]:
     """Return one pipeline: its stages, their dependencies, and what they wait for."""
-    pipelines, pipeline_id = console_of(request).pipelines, request.path_params["id"]
-    brief = "brief" in request.query_params
-    shown = explanation_json(await pipelines.explain(pipeline_id, brief=brief))
-    spec = await pipelines.spec(pipeline_id)
+    pipelines = console_of(request).pipelines
+    shown = explanation_json(await pipelines.explain(id, brief=brief))
+    spec = await pipelines.spec(id)
     needs = {stage.name: list(stage.needs) for stage in spec.stages}
     for stage in shown["stages"]:
         stage["needs"] = needs[stage["name"]]
     return redacted_pipeline(shown)
 
 
-async def signal(request: Request) -> dict[str, Any]:
+@operation("POST /pipelines")
+async def start_pipeline(
+    request: Request, body: NewPipeline, idempotency_key: IdempotencyKey = ""
+) -> StartedPipeline:
+    """Start a pipeline. Its jobs are checked, and get their declared options."""
+    console = console_of(request)
+    catalog = await catalog_of(request)
+    catalog.check_params(body.params or {})
+    zone = find_zone(body.zone).key
+    due = None if body.due is None else local_time(parse_time(body.due, zone), zone)
+
+    async def start(store: PipelineStore) -> str:
+        found = await unblocking(catalog.app_codecs, partial(pipeline_from, body.pipeline, catalog))
+        return await store.start(found, due=due, params=body.params)
+
+    made = await _change(request, body, idempotency_key, console.pipelines.places.live, start)
+    return StartedPipeline(str(made), sorted(catalog.warnings))
+
+
+@operation("GET /pipelines/{id}", verbatim=True)
+async def get_pipeline(request: Request, id: Id, wait: Wait = 0) -> Pipeline:
+    """Return a pipeline with the states of its stages.
+
+    With `wait`, the response comes as soon as the pipeline ends. If `ended` is false, ask again.
+    """
+    store, run = console_of(request).pipelines, None
+    if wait:
+        with suppress(TimeoutError):
+            run = await store.wait(id, timeout=wait)
+    run = run or await store.status(id)
+    stages = [Stage(name, each.state, each.cause) for name, each in run.stages.items()]
+    return Pipeline(id, run.name, run.state, run.state in RUN_ENDED, run.cause, stages)
+
+
+@operation("GET /pipelines/{id}/results/{stage}", verbatim=True)
+async def get_stage_results(request: Request, id: Id, stage: str) -> StageResults:
+    """Return the results of a stage, if they take at most 32 MB."""
+    site = console_of(request).jobs.site
+    store = PipelineStore(site.client, site.places, site.timer, codecs=decoding_codecs(request))
+    if stage not in (stages := (await store.status(id)).stages):
+        raise Misuse(f"no stage {stage!r:.100}; there are: {', '.join(stages)}")
+    results, size_bytes = [], 0
+    with explaining_codecs():
+        async for each in store.results(id, stage):
+            results.append(msgspec.Raw(encoded := msgspec.json.encode(json_value(each))))
+            if (size_bytes := size_bytes + len(encoded)) > RESULTS_BYTES_MAX:
+                raise Refused("the results take more than 32 MB; let a further stage reduce them")
+    return StageResults(results)
+
+
+@operation("POST /pipelines/{id}/signals")
+async def signal_pipeline(
+    request: Request, id: Id, body: PipelineSignal, idempotency_key: IdempotencyKey = ""
+) -> ChangedPipeline:
+    """Send a signal that a gate of the pipeline waits for."""
+    console = console_of(request)
+
+    async def send(store: PipelineStore) -> None:
+        await store.signal(id, body.name, body.message, console.user)
+
+    effect = console.pipelines.places.signal(id, body.name)
+    await _change(request, body, idempotency_key, effect, send)
+    return ChangedPipeline(id)
+
+
+@adapter("POST /pipelines/{id}/signal")
+async def signal(request: Request, id: Id, body: SignalBody, idempotency_key: str = "") -> object:
     """Send a signal to the gates of a pipeline."""
-    console, pipeline_id = console_of(request), request.path_params["id"]
-    body = await read_body(request, SignalBody)
-    await console.pipelines.signal(pipeline_id, body.signal, body.message, console.user)
-    return {"id": pipeline_id}
+    sent = PipelineSignal(body.signal, body.message)
+    return await signal_pipeline.handler(request, id, sent, idempotency_key)
 
 
-async def cancel(request: Request) -> dict[str, Any]:
-    """Cancel a pipeline; it ends when its running jobs and its clean-up have ended."""
-    console, pipeline_id = console_of(request), request.path_params["id"]
-    body = await read_body(request, CancelBody)
-    await console.pipelines.cancel(pipeline_id, body.reason or f"by {console.user}", hard=body.hard)
-    return {"id": pipeline_id}
+@operation("POST /pipelines/{id}/retry", released=True, name="retry_pipeline")
+async def retry(
+    request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
+) -> ChangedPipeline:
+    """Continue a pipeline that has ended."""
+
+    async def retry(store: PipelineStore) -> None:
+        await store.retry(
+            id, body.stage, again=body.again, overlap=body.overlap, removed=body.removed
+        )
+
+    await _change(request, body, idempotency_key, console_of(request).pipelines.places.live, retry)
+    return ChangedPipeline(id)
 
 
-async def retry(request: Request) -> dict[str, Any]:
-    """Run a pipeline again; successful stages before the first one are not repeated."""
-    console, pipeline_id = console_of(request), request.path_params["id"]
-    body = await read_body(request, RetryBody)
-    await console.pipelines.retry(
-        pipeline_id, body.stage, again=body.again, overlap=body.overlap, removed=body.removed
-    )
-    return {"id": pipeline_id}
+@operation("POST /pipelines/{id}/cancel", released=True, name="cancel_pipeline")
+async def cancel(request: Request, id: Id, body: CancelPipeline) -> ChangedPipeline:
+    """Cancel a pipeline. It ends once its running jobs and its clean-up have ended."""
+    console = console_of(request)
+    await console.pipelines.cancel(id, body.reason or f"by {console.user}", hard=body.hard)
+    return ChangedPipeline(id)
 
 
-ROUTES: list[Route] = [
-    get("/api/pipelines", list_pipelines),
-    get("/api/pipelines/{id}", show_pipeline),
-    post("/api/pipelines/{id}/signal", signal),
-    post("/api/pipelines/{id}/cancel", cancel),
-    post("/api/pipelines/{id}/retry", retry),
-    *stages.ROUTES,
-]
+async def _change(
+    request: Request,
+    body: Body,
+    key: str,
+    effect: bytes,
+    change: Callable[[PipelineStore], Awaitable[str | None]],
+) -> str | None:
+    """Make a change, with a key only once; return the id of what it has created."""
+    site, app = console_of(request).jobs.site, request.app.state.application
+
+    def through(client: JobClient) -> Awaitable[str | None]:
+        return change(PipelineStore(client, site.places, site.timer, codecs=app and app.codecs))
+
+    if not key:
+        return await through(site.client)
+    receipt = await receipts_of(request, key, body, site.places.outbox).once(effect, through)
+    assert receipt is not None
+    return created_id(receipt)

@@ -1,17 +1,27 @@
-"""`/api/schedules/NAME`: list its runs; start, pause, resume and cancel a backfill."""
+"""List the runs of a schedule; start, pause, resume and cancel a backfill."""
 
-from datetime import timedelta
-from typing import Any
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.errors import Refused
+from coord.workers.console.api.schedules import RUN, Name
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.days import date_of, days_from
-from coord.workers.console.responses import get, int_parameter, post, read_body, rounding_warnings
+from coord.workers.console.idempotency import IdempotencyKey, receipts_of
+from coord.workers.console.operation import (
+    Body,
+    JsonObject,
+    adapter,
+    operation,
+)
+from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.run_grid import read_grid
+from coord.workers.interfaces import JobClient
+from coord.workers.schedules.schedule import Backfill, decode
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
 
@@ -21,107 +31,160 @@ GRID_DAYS = 21
 GRID_DAYS_MAX = 92
 
 
-class BackfillBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A backfill as for `ScheduleStore.start_backfill`; with `dry_run`, it is only planned."""
+class Period(Body, frozen=True):
+    """The due times from the day or time `first` up to and including `last`, or else now.
 
-    first: str
+    `failed` selects those whose last run did not succeed, and `missing` those that had none.
+    `again` starts a failed one anew even if that repeats steps of durable functions.
+    """
+
+    first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
     last: str | None = None
     failed: bool = False
     missing: bool = False
-    max_running: int | None = None
-    params: dict[str, object] = {}
-    dry_run: bool = False
-    revision: int | None = None
+    params: JsonObject = msgspec.field(default_factory=dict)
     again: bool = False
+
+
+class NewBackfill(Period, frozen=True):
+    """A period, and how many of its runs may run at once (0 for all)."""
+
+    max_running: int | None = None
+    revision: int | None = None
+
+
+class BackfillBody(NewBackfill, frozen=True):
+    """A backfill; with `dry_run`, it is only planned."""
+
+    dry_run: bool = False
+
+
+class BackfillPlan(msgspec.Struct):
+    """The due times that a backfill would run, also as a text for people."""
+
+    dues: tuple[datetime, ...]
+    text: str
+
+
+class StartedBackfill(msgspec.Struct):
+    """The number of runs; with 0, no backfill was started. `warnings` are for people."""
+
+    total: int
+    warnings: list[str]
 
 
 class ShownBackfill(msgspec.Struct, frozen=True):
     """The `after_unix_ms` and `until_unix_ms` of the backfill that the person saw; None for any."""
 
-    period: tuple[int, int] | None = None
+    period: Annotated[list[int], msgspec.Meta(min_length=2, max_length=2)] | None = None
 
 
-async def list_runs(request: Request) -> dict[str, Any]:
-    """Return the last runs of a schedule, oldest first, and its backfill."""
-    store, name = console_of(request).schedules, request.path_params["name"]
-    runs = await store.runs(name, int_parameter(request, "limit", PAGE_RUNS, RUNS_MAX))
-    backfill = await store.get_backfill(name)
-    shown = backfill and redacted(backfill, full=True) | {"text": backfill_text(backfill)}
-    return {"runs": list(map(record_json, runs)), "backfill": shown}
+_BACKFILL = {"total": int, "started": int, "paused": bool, "text": str}
 
 
-async def show_grid(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /schedules/{name}/runs",
+    released=True,
+    answer={"runs": [RUN], "backfill": (_BACKFILL, None)},
+    verbatim=True,
+)
+async def list_runs(
+    request: Request, name: Name, limit: Annotated[int, msgspec.Meta(ge=1, le=RUNS_MAX)] = PAGE_RUNS
+) -> JsonObject:
+    """Return the last runs of a schedule, oldest first, and its backfill if one is under way."""
+    store, shown = console_of(request).schedules, None
+    if found := await store.get_backfill(name):  # first, so that an ended one has all its runs
+        shown = redacted(found, full=True) | {"text": backfill_text(found)}
+        shown |= {"total": found.total, "started": found.started, "paused": found.paused}
+    return {"runs": list(map(record_json, await store.runs(name, limit))), "backfill": shown}
+
+
+@operation("GET /schedules/{name}/grid", released=True)
+async def show_grid(
+    request: Request,
+    name: Name,
+    days: Annotated[int, msgspec.Meta(ge=1, le=GRID_DAYS_MAX)] = GRID_DAYS,
+    last: str = "",
+) -> JsonObject:
     """Return the outcomes of runs and stages for some `days` up to `last`, by default today."""
-    console, count = console_of(request), int_parameter(request, "days", GRID_DAYS, GRID_DAYS_MAX)
-    schedule = (await console.schedules.find(request.path_params["name"])).schedule
+    console = console_of(request)
+    schedule = (await console.schedules.find(name)).schedule
     zone, now_unix_ms = schedule.rule.zone, console.schedules.timer.now_unix_ms()
-    last = date_of(request.query_params.get("last", ""), zone, now_unix_ms)
-    return await read_grid(console, schedule, days_from(last - timedelta(count - 1), count, zone))
+    first = date_of(last, zone, now_unix_ms) - timedelta(days - 1)
+    return await read_grid(console, schedule, days_from(first, days, zone))
 
 
-async def start_backfill(request: Request) -> dict[str, Any]:
+@operation("POST /schedules/{name}/backfill/plan")
+async def plan_backfill(request: Request, name: Name, body: Period) -> BackfillPlan:
+    """Return the due times of a backfill without starting it."""
+    period = {each: getattr(body, each) for each in Period.__struct_fields__}
+    dues = await schedules_with_app(request).plan_backfill(name, **period)
+    return BackfillPlan(dues, ", ".join(due_lines(dues)))
+
+
+@operation("POST /schedules/{name}/backfill")
+async def start_backfill(
+    request: Request, name: Name, body: NewBackfill, idempotency_key: IdempotencyKey = ""
+) -> StartedBackfill:
+    """Run a schedule for the due times of a past period, oldest first."""
+    if not idempotency_key:
+        return StartedBackfill(len(await _start(request, name, body)), rounding_warnings(request))
+    keys = console_of(request).schedules.places
+    receipts = receipts_of(request, idempotency_key, body, keys.receipts_of(name))
+    receipt = await receipts.once(keys.backfill(name), partial(_start, request, name, body), _total)
+    return StartedBackfill(int(receipt.value) if receipt else 0, rounding_warnings(request))
+
+
+@adapter("POST /schedules/{name}/backfill")
+async def start_or_plan(request: Request, name: Name, body: BackfillBody) -> JsonObject:
     """Start or plan a backfill; return its due times."""
-    console, name = console_of(request), request.path_params["name"]
-    body, store = await read_body(request, BackfillBody), schedules_with_app(request)
-    period = (name, body.first, body.last)
     if body.dry_run:
-        dues = await store.plan_backfill(
-            *period, failed=body.failed, missing=body.missing, params=body.params, again=body.again
-        )
+        dues = (await plan_backfill.handler(request, name, body)).dues
     else:
-        dues = await store.start_backfill(
-            *period,
-            failed=body.failed,
-            missing=body.missing,
-            max_running=body.max_running,
-            params=body.params,
-            by=console.user,
-            revision=body.revision,
-            again=body.again,
-        )
-    text = ", ".join(due_lines(dues))
-    return {
-        "name": name,
-        "dues": [due.isoformat() for due in dues],
-        "text": text,
-        "warnings": rounding_warnings(request),
-    }
+        dues = await _start(request, name, body)
+    shown = {"dues": [due.isoformat() for due in dues], "text": ", ".join(due_lines(dues))}
+    return {"name": name, **shown, "warnings": rounding_warnings(request)}
 
 
-async def pause_backfill(request: Request) -> dict[str, Any]:
+async def _start(
+    request: Request, name: str, body: NewBackfill, client: JobClient | None = None
+) -> tuple[datetime, ...]:
+    options = {each: getattr(body, each) for each in NewBackfill.__struct_fields__}
+    store = schedules_with_app(request, client)
+    return await store.start_backfill(name, **options, by=console_of(request).user)
+
+
+def _total(backfill: bytes) -> bytes:
+    found = decode(backfill, Backfill)
+    assert found is not None
+    return b"%d" % found.total
+
+
+@operation("POST /schedules/{name}/backfill/pause", released=True, answer={"name": str})
+async def pause_backfill(request: Request, name: Name) -> JsonObject:
     """Let a backfill start no further run."""
-    name = request.path_params["name"]
     await console_of(request).schedules.pause_backfill(name)
     return {"name": name}
 
 
-async def resume_backfill(request: Request) -> dict[str, Any]:
+@operation("POST /schedules/{name}/backfill/resume", released=True, answer={"name": str})
+async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
     """Continue a paused backfill."""
-    name = await _name_if_as_shown(request)
+    await _check_as_shown(request, name, body.period)
     await console_of(request).schedules.resume_backfill(name)
     return {"name": name}
 
 
-async def cancel_backfill(request: Request) -> dict[str, Any]:
-    """Cancel a backfill; return the number of its runs that had not ended."""
-    name = await _name_if_as_shown(request)
+@operation(
+    "POST /schedules/{name}/backfill/cancel", released=True, answer={"name": str, "cancelled": int}
+)
+async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
+    """Cancel a backfill, and those of its runs that have not ended; return their number."""
+    await _check_as_shown(request, name, body.period)
     return {"name": name, "cancelled": await console_of(request).schedules.cancel_backfill(name)}
 
 
-async def _name_if_as_shown(request: Request) -> str:
-    name: str = request.path_params["name"]
-    period = (await read_body(request, ShownBackfill)).period
+async def _check_as_shown(request: Request, name: str, period: list[int] | None) -> None:
     found = await console_of(request).schedules.get_backfill(name) if period else None
-    if found and period != (found.after_unix_ms, found.until_unix_ms):
+    if found and period != [found.after_unix_ms, found.until_unix_ms]:
         raise Refused(f"schedule {name!r} has begun another backfill meanwhile")
-    return name
-
-
-ROUTES: list[Route] = [
-    get("/api/schedules/{name}/runs", list_runs),
-    get("/api/schedules/{name}/grid", show_grid),
-    post("/api/schedules/{name}/backfill", start_backfill),
-    post("/api/schedules/{name}/backfill/pause", pause_backfill),
-    post("/api/schedules/{name}/backfill/resume", resume_backfill),
-    post("/api/schedules/{name}/backfill/cancel", cancel_backfill),
-]

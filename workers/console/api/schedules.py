@@ -1,29 +1,48 @@
-"""`/api/schedules`: list, show, set, pause, resume, run, undo and remove schedules; try a rule."""
+"""List, show, create, edit, pause, resume, run, undo and remove schedules; try a rule."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from datetime import datetime
+from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.aliases import from_data
-from coord.errors import ErrorCode, Misuse
+from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.app import json_form
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.shapes import shape_of
 from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.days import due_days, month_of
-from coord.workers.console.responses import catalog_of, get, post, read_body, rounding_warnings
+from coord.workers.console.idempotency import IdempotencyKey, receipts_of
+from coord.workers.console.job_options import Settings
+from coord.workers.console.operation import (
+    After,
+    Body,
+    JsonObject,
+    adapter,
+    operation,
+)
+from coord.workers.console.responses import (
+    Failure,
+    catalog_of,
+    rounding_warnings,
+)
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.run_info import RunStatus
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
-from coord.workers.schedules.edits import version_before
+from coord.workers.schedules.edits import there, version_before
+from coord.workers.schedules.listing import PAGE_SCHEDULES
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
@@ -32,10 +51,11 @@ from coord.workers.schedules.settings import (
     with_entries,
     with_settings,
 )
-from coord.workers.schedules.store import Listed
+from coord.workers.schedules.store import Listed, ScheduleStore, Summary
 from coord.workers.schedules.times import dues, iso
 from coord.workers.views.change_text import declared_json
 from coord.workers.views.redaction import redacted, restored
+from coord.workers.views.run_text import record_json
 from coord.workers.views.schedule_text import (
     as_json,
     changes,
@@ -46,6 +66,118 @@ from coord.workers.views.schedule_text import (
 )
 
 NEXT_TIMES = 10
+PAGE_SCHEDULES_MAX = 100
+NAMES_MAX = 1_000
+Name = Annotated[str, msgspec.Meta(description="The name of a schedule.", examples=["nightly"])]
+ManyAction = Literal["pause", "resume", "remove", "run"]
+RUN = {
+    **{"id": str, "due": datetime, "due_text": str, "state": RunStatus, "error": str},
+    **{"number": int, "cause": str, "fired_unix_ms": int, "ended_unix_ms": int},
+}
+_ROW = {
+    **{"name": str, "revision": int, "runs": str, "queue": str, "paused": bool},
+    **{"rule_text": str, "rule_words": str, "zone": str, "next_unix_ms": int | None},
+    **{"note": str, "edited_by": str, "edited_unix_ms": int, "declared": JsonObject | None},
+    **{"firings": int, "skipped": int, "missed": int, "last_run": (RUN, None)},
+}
+_NEXT = [{"unix_ms": int, "there": str, "zone": str}]
+_SIDE = {"rule_words": str, "next": _NEXT}
+_DETAILS = {
+    **{"name": str, "removed": bool, "history": list[JsonObject], "declared": JsonObject | None},
+    **{"revision?": int, "job?": JsonObject, "rule?": JsonObject, "paused?": bool, "next?": _NEXT},
+    **{"state?": JsonObject, "fired?": list[JsonObject], "unended?": str | None, "undo_to?": int},
+}
+_PREVIEW = {
+    **{"before": (_SIDE, None), "after": _SIDE, "warnings": list[str]},
+    **{"changes": [{"setting": str, "before?": Any, "after?": Any}]},
+    **{"zone": str, "month": str, "days": JsonObject},
+}
+
+
+class Reason(Body, frozen=True):
+    """The reason for an edit, for the history."""
+
+    why: str = ""
+
+
+class ReasonAndRevision(Reason, frozen=True):
+    """With `revision`, the edit is refused if the schedule has changed since."""
+
+    revision: int | None = None
+
+
+class NewSchedule(Body, frozen=True):
+    """A schedule. It needs a `job` or a `pipeline`, and one of `cron`, `every` and `at`."""
+
+    name: Name
+    settings: Settings
+    why: str = ""
+
+
+class ScheduleEdit(ReasonAndRevision, frozen=True):
+    """The settings to change. Entries of `args`, `params` and `headers` are added to the others.
+
+    `unset` has the names of arguments to delete, or entries such as "params.region".
+    """
+
+    settings: Settings = msgspec.field(default_factory=dict)
+    unset: tuple[str, ...] = ()
+
+
+class UndoEdit(ReasonAndRevision, frozen=True):
+    """`to` is the number of the version to restore; by default, the previous one."""
+
+    to: int | None = None
+
+
+class NewRun(Body, frozen=True):
+    """A run for now, or for the past day or time `due`. `overlap` ignores the previous run.
+
+    `again` starts a failed `due` anew even if that repeats steps of durable functions.
+    """
+
+    overlap: bool = False
+    due: str | None = None
+    params: JsonObject = msgspec.field(default_factory=dict)
+    revision: int | None = None
+    again: bool = False
+
+
+class ManySchedules(Body, frozen=True):
+    """One action for many schedules."""
+
+    action: ManyAction
+    names: Annotated[list[Name], msgspec.Meta(max_length=NAMES_MAX)]
+    why: str = ""
+
+
+class Edited(msgspec.Struct):
+    """The revision of the schedule after the request. `warnings` are for people."""
+
+    name: str
+    revision: int
+    warnings: list[str]
+
+
+class StartedRun(msgspec.Struct):
+    """The id of the job or pipeline that the schedule has started."""
+
+    name: str
+    id: str
+    warnings: list[str]
+
+
+class FailedAction(Failure, kw_only=True):
+    """Why an action has failed for one schedule."""
+
+    name: str
+
+
+class ManyOutcomes(msgspec.Struct):
+    """The names of the schedules for which the action is done, and the others."""
+
+    done: list[str]
+    failed: list[FailedAction]
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,7 +230,7 @@ class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             if (value := getattr(self, field)) is not UNSET
         }
         del given["revision"], given["why"]
-        return _changed(name, old, given, Catalog())
+        return _changed(name, old, Catalog(), ScheduleEdit(settings=given), all_args=True)
 
 
 class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -121,21 +253,31 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     revision: int | None = None
 
 
-async def list_schedules(request: Request) -> list[dict[str, Any]]:
-    """Return all schedules with their next due times."""
-    store = console_of(request).schedules
-    drift = await store.drift()
-    return [
-        _json(each) | declared_json(drift.get(each.schedule.name)) for each in await store.list()
-    ]
+@operation("GET /schedules", answer={"schedules": [_ROW], "count": int, "after": str})
+async def search_schedules(
+    request: Request,
+    search: str = "",
+    paused: bool | None = None,
+    after: After = "",
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SCHEDULES_MAX)] = PAGE_SCHEDULES,
+) -> JsonObject:
+    """Return a page of schedules by name, each with its last run, and the number of all that match.
+
+    A schedule matches if it has each word of `search`, ignoring case.
+    """
+    page = await console_of(request).schedules.search(
+        search, paused=paused, after=after, limit=limit
+    )
+    return {"schedules": list(map(_row, page.schedules)), "count": page.count, "after": page.after}
 
 
-async def show_schedule(request: Request) -> dict[str, Any]:
+@operation("GET /schedules/{name}", released=True, answer=_DETAILS)
+async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
     """Return one schedule with its next due times, last jobs and history.
 
     A removed schedule has only its history.
     """
-    store, name = console_of(request).schedules, request.path_params["name"]
+    store = console_of(request).schedules
     listed, history = await store.get(name), await store.history(name)
     if listed is None and not history:
         raise UnknownSchedule(name)
@@ -162,9 +304,9 @@ async def show_schedule(request: Request) -> dict[str, Any]:
     }
 
 
-async def try_rule(request: Request) -> dict[str, Any]:
+@operation("POST /rules/preview", released="/schedules/try", answer={"rule": str, **_SIDE})
+async def try_rule(request: Request, body: TryBody) -> dict[str, Any]:
     """Return the next due times of a rule without setting it."""
-    body = await read_body(request, TryBody)
     schedule = as_meant(Schedule("tried", Job("tried"), body.rule))
     check_schedule(schedule)
     return {
@@ -174,47 +316,126 @@ async def try_rule(request: Request) -> dict[str, Any]:
     }
 
 
-async def set_schedule(request: Request) -> dict[str, Any]:
-    """Create or change a schedule; return its revision."""
-    console, name = console_of(request), request.path_params["name"]
-    (body, given), catalog = await _read_edit(request), await catalog_of(request)
-    revision = await console.schedules.update(
-        name,
-        lambda old: _changed(name, old, given, catalog),
-        by=console.user,
-        why=body.why,
-        revision=body.revision,
+@operation("POST /schedules")
+async def create_schedule(
+    request: Request, body: NewSchedule, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Create a schedule, unless there is one of this name."""
+
+    def change(old: Schedule | None, catalog: Catalog) -> Schedule:
+        if old is not None:
+            raise Refused(f"there is already a schedule {body.name!r}")
+        return _changed(body.name, None, catalog, ScheduleEdit(settings=body.settings))
+
+    return await _update(request, body.name, body, idempotency_key, change)
+
+
+@operation("POST /schedules/{name}/edit")
+async def edit_schedule(
+    request: Request, name: Name, body: ScheduleEdit, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Change some settings of a schedule, and keep all others."""
+
+    def change(old: Schedule | None, catalog: Catalog) -> Schedule:
+        return _changed(name, there(old, name), catalog, body)
+
+    return await _update(request, name, body, idempotency_key, change, body.revision)
+
+
+@operation("POST /schedules/{name}/preview", answer=_PREVIEW)
+async def preview_schedule(
+    request: Request, name: Name, body: ScheduleEdit, month: str = ""
+) -> JsonObject:
+    """Return what an edit or a new schedule would change, and the due times in a `month`."""
+    return await _preview(request, name, body, month)
+
+
+@operation("POST /schedules/{name}/pause", released=True)
+async def pause_schedule(
+    request: Request, name: Name, body: ReasonAndRevision, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Stop a schedule until it is resumed, whatever its revision is."""
+    signed = _signed(request, body)
+    return await _edit(request, name, body, idempotency_key, lambda it: it.pause(name, **signed))
+
+
+@operation("POST /schedules/{name}/resume", released=True)
+async def resume_schedule(
+    request: Request, name: Name, body: ReasonAndRevision, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
+    signed = _signed(request, body, revision=body.revision)
+    return await _edit(request, name, body, idempotency_key, lambda it: it.resume(name, **signed))
+
+
+@operation("POST /schedules/{name}/remove", released=True)
+async def remove_schedule(
+    request: Request, name: Name, body: ReasonAndRevision, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Remove a schedule; its history remains, and an undo restores it."""
+    signed = _signed(request, body, revision=body.revision)
+    return await _edit(request, name, body, idempotency_key, lambda it: it.remove(name, **signed))
+
+
+@operation("POST /schedules/{name}/undo", released=True, name="undo_edit")
+async def undo(
+    request: Request, name: Name, body: UndoEdit, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Restore the previous version of a schedule, or the one with the given number."""
+    signed = _signed(request, body, revision=body.revision, to=body.to)
+    return await _edit(request, name, body, idempotency_key, lambda it: it.undo(name, **signed))
+
+
+@operation("POST /schedules/{name}/run")
+async def run_schedule(
+    request: Request, name: Name, body: NewRun, idempotency_key: IdempotencyKey = ""
+) -> StartedRun:
+    """Start the job or pipeline of a schedule now, even if it is paused."""
+    started = await schedules_with_app(request).run(
+        name, **msgspec.structs.asdict(body), idempotency_key=idempotency_key or None
     )
-    return {"name": name, "revision": revision, "warnings": sorted(catalog.warnings)}
+    return StartedRun(name, str(started), rounding_warnings(request))
 
 
-async def preview_edit(request: Request) -> dict[str, Any]:
-    """Return what `set` would change for the same body, and the due times in a `month`."""
-    console, name = console_of(request), request.path_params["name"]
-    (body, given), listed = await _read_edit(request), await console.schedules.get(name)
-    old, revision = (listed.schedule, listed.revision) if listed else (None, 0)
-    if body.revision not in (None, revision):
-        raise ScheduleChanged(name, revision)
-    catalog = await catalog_of(request) if given else Catalog()
-    check_schedule(new := _changed(name, old, given, catalog))
-    new, now_unix_ms = as_meant(new), console.schedules.timer.now_unix_ms()
-    month = month_of(request.query_params.get("month", ""), new.rule.zone, now_unix_ms)
-    return {
-        "before": old and {"rule_words": rule_words(old.rule), "next": _next(console, old)},
-        "after": {"rule_words": rule_words(new.rule), "next": _next(console, new)},
-        "changes": _differences(old, new, given),
-        "warnings": sorted(catalog.warnings),
-        "zone": new.rule.zone,
-        "month": month[0].month,
-        "days": due_days(new.rule, month, now_unix_ms),
-    }
+@operation("POST /bulk/schedules")
+async def change_schedules(
+    request: Request, body: ManySchedules, idempotency_key: IdempotencyKey = ""
+) -> ManyOutcomes:
+    """Pause, resume, remove or run many schedules; one that fails does not stop the others.
+
+    A repetition with the same Idempotency-Key acts only on those that were not changed yet.
+    """
+    single, single_body = {
+        "pause": (pause_schedule, ReasonAndRevision(body.why)),
+        "resume": (resume_schedule, ReasonAndRevision(body.why)),
+        "remove": (remove_schedule, ReasonAndRevision(body.why)),
+        "run": (run_schedule, NewRun()),
+    }[body.action]
+    key = idempotency_key and f"{body.action} many {idempotency_key}"
+
+    async def change(name: str) -> FailedAction | None:
+        try:
+            await single.handler(request, name, single_body, key)
+        except CoordError as error:
+            if error.code in (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED):
+                raise
+            return FailedAction(**msgspec.structs.asdict(Failure.of(error)), name=name)
+        return None
+
+    names = list(dict.fromkeys(body.names))
+    failures = await with_each(names, change)
+    done = [name for name, failure in zip(names, failures, strict=True) if failure is None]
+    return ManyOutcomes(done, list(filter(None, failures)))
 
 
-async def show_signature(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /signature", released=True, answer={"names": list[str], "parameters": list[JsonObject]}
+)
+async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
     """Return the names of all known functions, and the parameters of the one named `job`."""
     catalog, app = await catalog_of(request), request.app.state.application
     names = {name for release in catalog.published for name in release.functions}
-    signature = catalog.signature(request.query_params.get("job", ""))
+    signature = catalog.signature(job)
     return {
         "names": sorted(names.union(app.names if app else ())),
         "parameters": [
@@ -229,55 +450,127 @@ async def show_signature(request: Request) -> dict[str, Any]:
     }
 
 
-async def run(request: Request) -> dict[str, Any]:
+@adapter("GET /schedules")
+async def list_schedules(request: Request) -> list[JsonObject]:
+    """Return all schedules with their next due times."""
+    store = console_of(request).schedules
+    drift = await store.drift()
+    return [
+        _json(each) | declared_json(drift.get(each.schedule.name)) for each in await store.list()
+    ]
+
+
+@adapter("POST /schedules/{name}/set")
+async def set_schedule(
+    request: Request, name: Name, body: JsonObject, idempotency_key: str = ""
+) -> Edited:
+    """Create or change a schedule."""
+    edit = _as_edit(body)
+    change = partial(_changed, name, edit=edit, all_args=True)
+    return await _update(request, name, edit, idempotency_key, change, edit.revision)
+
+
+@adapter("POST /schedules/{name}/preview")
+async def preview_edit(request: Request, name: Name, body: JsonObject, month: str = "") -> object:
+    """Return what `set` would change for the same body."""
+    return await _preview(request, name, _as_edit(body), month, all_args=True)
+
+
+@adapter("POST /schedules/{name}/run")
+async def run(request: Request, name: Name, body: ActionBody, idempotency_key: str = "") -> object:
     """Enqueue the job of a schedule now; return its id."""
-    body = await read_body(request, ActionBody)
-    name = request.path_params["name"]
-    job_id = await schedules_with_app(request).run(
-        name,
-        overlap=body.overlap,
-        due=body.due,
-        params=body.params,
-        revision=body.revision,
-        again=body.again,
-    )
-    return {"name": name, "job": str(job_id), "warnings": rounding_warnings(request)}
+    new = NewRun(body.overlap, body.due, body.params, body.revision, body.again)
+    started = await run_schedule.handler(request, name, new, idempotency_key)
+    return {"name": name, "job": started.id, "warnings": started.warnings}
 
 
-async def undo(request: Request) -> dict[str, Any]:
-    """Restore the previous version of a schedule, or the one with the given number."""
-    console, name = console_of(request), request.path_params["name"]
-    body = await read_body(request, ActionBody)
-    revision = await console.schedules.undo(
-        name, to=body.to, by=console.user, why=body.why, revision=body.revision
-    )
-    return {"name": name, "revision": revision}
-
-
-def _edit(method: str) -> Callable[[Request], Awaitable[dict[str, Any]]]:
-    """Return the handler that calls a method of the schedule store."""
-
-    async def edit(request: Request) -> dict[str, Any]:
-        console, name = console_of(request), request.path_params["name"]
-        body = await read_body(request, ActionBody)
-        act = getattr(console.schedules, method)
-        seen = {} if method == "pause" else {"revision": body.revision}
-        return {"name": name, "revision": await act(name, by=console.user, why=body.why, **seen)}
-
-    return edit
-
-
-async def _read_edit(request: Request) -> tuple[SetBody, dict[str, Any]]:
-    """Return the revision and reason in a body, and its settings."""
-    given = await read_body(request, dict[str, Any])
+def _as_edit(body: JsonObject) -> ScheduleEdit:
+    """Return the edit for a released body, which has the settings beside the other fields."""
+    given = dict(body)
     try:
-        body = from_data(
-            {each: given.pop(each) for each in given.keys() & {"revision", "why"}}, SetBody
-        )
-        given |= from_data(given.pop("options", {}), dict[str, Any])
+        own = {each: given.pop(each) for each in given.keys() & {"revision", "why", "unset"}}
+        options = from_data(given.pop("options", {}), dict[str, Any])
+        return replace(from_data(own, ScheduleEdit), settings=given | options)
     except msgspec.ValidationError as error:
         raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
-    return body, given
+
+
+def _signed(request: Request, body: Reason | NewSchedule, **more: Any) -> dict[str, Any]:
+    return {"by": console_of(request).user, "why": body.why, **more}
+
+
+async def _edit(
+    request: Request,
+    name: str,
+    body: Body,
+    key: str,
+    edit: Callable[[ScheduleStore], Awaitable[int]],
+) -> Edited:
+    """Make an edit that returns its revision; with an idempotency key, only once."""
+    store, revision = schedules_with_app(request), 0
+    if not key:
+        return Edited(name, await edit(store), [])
+
+    async def through(client: JobClient) -> None:
+        nonlocal revision
+        revision = await edit(schedules_with_app(request, client))
+
+    receipts = receipts_of(request, key, body, store.places.receipts_of(name))
+    receipt = await receipts.once(store.places.history(name), through)
+    return Edited(name, receipt.create_revision if receipt else revision, [])
+
+
+async def _update(
+    request: Request,
+    name: str,
+    body: ScheduleEdit | NewSchedule,
+    key: str,
+    change: Callable[[Schedule | None, Catalog], Schedule],
+    revision: int | None = None,
+) -> Edited:
+    catalog, signed = await catalog_of(request), _signed(request, body, revision=revision)
+
+    def update(store: ScheduleStore) -> Awaitable[int]:
+        return store.update(name, lambda old: change(old, catalog), **signed)
+
+    return replace(await _edit(request, name, body, key, update), warnings=sorted(catalog.warnings))
+
+
+async def _preview(
+    request: Request, name: str, edit: ScheduleEdit, month: str, *, all_args: bool = False
+) -> JsonObject:
+    console = console_of(request)
+    listed = await console.schedules.get(name)
+    old, revision = (listed.schedule, listed.revision) if listed else (None, 0)
+    if edit.revision not in (None, revision):
+        raise ScheduleChanged(name, revision)
+    catalog = await catalog_of(request) if edit.settings or edit.unset else Catalog()
+    check_schedule(new := _changed(name, old, catalog, edit, all_args=all_args))
+    new, now_unix_ms = as_meant(new), console.schedules.timer.now_unix_ms()
+    days = month_of(month, new.rule.zone, now_unix_ms)
+    return {
+        "before": old and {"rule_words": rule_words(old.rule), "next": _next(console, old)},
+        "after": {"rule_words": rule_words(new.rule), "next": _next(console, new)},
+        "changes": _differences(old, new, edit.settings),
+        "warnings": sorted(catalog.warnings),
+        "zone": new.rule.zone,
+        "month": days[0].month,
+        "days": due_days(new.rule, days, now_unix_ms),
+    }
+
+
+def _row(summary: Summary) -> JsonObject:
+    listed, run = summary.listed, summary.last_run
+    schedule, state = listed.schedule, listed.state
+    own = ("name", "runs", "queue", "paused", "note", "edited_by", "edited_unix_ms")
+    return {
+        **{each: getattr(schedule, each) for each in own},
+        **{"revision": listed.revision, "next_unix_ms": listed.next_unix_ms},
+        **{"rule_text": rule_text(schedule.rule), "rule_words": rule_words(schedule.rule)},
+        **{"firings": state.firings, "skipped": state.skipped, "missed": state.missed},
+        **{"zone": schedule.rule.zone, "last_run": run and record_json(run)},
+        **declared_json(summary.drift),
+    }
 
 
 def _differences(
@@ -304,14 +597,13 @@ def _entries(schedule: Schedule) -> dict[str, Any]:
     return settings
 
 
-def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Catalog) -> Schedule:
-    given = dict(given)
-    unset = given.pop("unset", [])
-    if not isinstance(unset, list) or (unset and old is None):
-        raise Misuse(
-            "unset needs a list of names, and a schedule that exists", ErrorCode.INVALID_OPTION
-        )
-    settings, before = checked_settings(given), settings_of(old) if old else {}
+def _changed(
+    name: str, old: Schedule | None, catalog: Catalog, edit: ScheduleEdit, *, all_args: bool = False
+) -> Schedule:
+    """Return an edited schedule; values that were shown as hidden stay as they are stored."""
+    if edit.unset and old is None:
+        raise Misuse("unset needs a schedule that exists", ErrorCode.INVALID_OPTION)
+    settings, before = checked_settings(edit.settings), settings_of(old) if old else {}
     for each in settings.keys() & MAPPINGS:
         settings[each] = restored(settings[each], before.get(each, {}))
     if "pipeline" in settings:
@@ -323,9 +615,9 @@ def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Ca
         )
         function = settings.get("job", before.get("job", ""))
         settings["args"] = catalog.from_json(function, settings["args"])
-    if old is not None:  # `args` has always stood for all arguments
-        all_args = {each: settings[each] for each in settings.keys() & {"args"}}
-        settings = with_entries(old, settings, [*map(str, unset)]) | all_args
+    if old is not None:
+        whole = {"args": settings["args"]} if all_args and "args" in settings else {}
+        settings = with_entries(old, settings, edit.unset) | whole
     return with_settings(name, old, settings, catalog)
 
 
@@ -341,19 +633,3 @@ def _next(console: Console, schedule: Schedule) -> list[dict[str, Any]]:
     now_unix_ms, zone = console.schedules.timer.now_unix_ms(), zone_of(schedule.rule)
     times = islice(dues(schedule.rule, now_unix_ms, 2**63), NEXT_TIMES)
     return [{"unix_ms": due, "there": iso(due, zone), "zone": zone} for due in times]
-
-
-ROUTES: list[Route] = [
-    get("/api/schedules", list_schedules),
-    post("/api/schedules/try", try_rule),
-    get("/api/schedules/{name}", show_schedule),
-    post("/api/schedules/{name}/set", set_schedule),
-    post("/api/schedules/{name}/preview", preview_edit),
-    get("/api/signature", show_signature),
-    post("/api/schedules/{name}/run", run),
-    post("/api/schedules/{name}/undo", undo),
-    *(
-        post(f"/api/schedules/{{name}}/{method}", _edit(method))
-        for method in ("pause", "resume", "remove")
-    ),
-]

@@ -1,4 +1,4 @@
-"""`/api/session`, `/api/rights`, `/api/log-in`, `/api/log-out`: the user and the permissions."""
+"""The user and the permissions. Sessions are for browsers, so `/api/v1` does not have them."""
 
 from typing import Any
 
@@ -9,6 +9,9 @@ from starlette.routing import Route
 
 from coord.version import VERSION
 from coord.workers.console.console import console_of, cookie_name, token_of
+from coord.workers.console.operation import (
+    operation,
+)
 from coord.workers.console.responses import get, json_response, post, read_body
 from coord.workers.console.rights import find_rights
 
@@ -34,6 +37,7 @@ async def show_session(request: Request) -> dict[str, Any]:
     }
 
 
+@operation("GET /rights", released=True, answer=dict[str, bool | list[str]])
 async def show_rights(request: Request) -> dict[str, Any]:
     """Return which changes the user may make; if that depends on the queue, in which queues."""
     return dict(await find_rights(console_of(request)))
@@ -75,7 +79,6 @@ async def show_health(request: Request) -> dict[str, str]:
 ROUTES: list[Route] = [
     get("/healthz", show_health),
     get("/api/session", show_session),
-    get("/api/rights", show_rights),
     post("/api/log-in", log_in),
     post("/api/log-out", log_out),
 ]

@@ -1,4 +1,4 @@
-"""`/api/pipelines/ID/stages/NAME`: the jobs of a stage, with their attempts, results and logs.
+"""The jobs of a stage, with their attempts, results and logs.
 
 A pipeline keeps how its jobs have ended for longer than their queues do, but not their arguments.
 """
@@ -6,15 +6,14 @@ A pipeline keeps how its jobs have ended for longer than their queues do, but no
 from typing import Any
 
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
 from coord.workers.app.json_form import as_json
-from coord.workers.console.api.jobs import job_row, running_since
+from coord.workers.console.api.jobs import JOB_ROW, job_row, running_since
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.responses import get
+from coord.workers.console.operation import After, JsonObject, operation
 from coord.workers.errors import UnknownJob
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import described_args
@@ -26,13 +25,20 @@ from coord.workers.views.job_text import attempts_of
 from coord.workers.views.redaction import redacted
 
 PAGE_JOBS = 20
+_SUMMARY = JOB_ROW | {"started_unix_ms": int, "spans": [{"from": int, "to": int, "failed": bool}]}
 
 
-async def list_jobs(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /pipelines/{id}/stages/{stage}",
+    released=True,
+    name="list_stage_jobs",
+    answer={"jobs": [_SUMMARY], "after": str},
+)
+async def list_jobs(request: Request, id: str, stage: str, after: After = "") -> dict[str, Any]:
     """Return a page of the jobs of a stage, with the times of their attempts."""
-    console, group = console_of(request), _group(request)
+    console, group = console_of(request), group_of(id, stage)
     prefixes = (console.jobs.places.group_open(group), console.jobs.places.group_ended(group))
-    start = ops.key_after(request.query_params.get("after", "").encode())
+    start = ops.key_after(after.encode())
     reads = [
         ops.get(each + start, range_end=ops.prefix_end(each), limit=PAGE_JOBS + 1, keys_only=True)
         for each in prefixes
@@ -50,10 +56,16 @@ async def list_jobs(request: Request) -> dict[str, Any]:
     }
 
 
-async def show_job(request: Request) -> dict[str, Any]:
+@operation(
+    "GET /pipelines/{id}/stages/{stage}/jobs/{job}",
+    released=True,
+    name="show_stage_job",
+    answer=_SUMMARY | {"arguments": Any, "result": Any, "attempts": list[JsonObject]},
+)
+async def show_job(request: Request, id: str, stage: str, job: str) -> dict[str, Any]:
     """Return one job of a stage with its arguments, result and logs."""
-    console, job_id = console_of(request), JobId.parse(request.path_params["job"])
-    found = await _find(console, _group(request), job_id)
+    console, job_id = console_of(request), JobId.parse(job)
+    found = await _find(console, group_of(id, stage), job_id)
     if found is None:
         raise UnknownJob(job_id)
     return await _summary(console, found) | {
@@ -61,10 +73,6 @@ async def show_job(request: Request) -> dict[str, Any]:
         "result": found.ending and redacted(plain_result(found.ending)),
         "attempts": as_json(attempts_of(found)),
     }
-
-
-def _group(request: Request) -> str:
-    return group_of(request.path_params["id"], request.path_params["stage"])
 
 
 def _id_of(kv: KeyValue) -> JobId:
@@ -88,9 +96,3 @@ async def _summary(console: Console, found: JobStatus) -> dict[str, Any]:
             if each.started_unix_ms and each.ended_unix_ms
         ],
     }
-
-
-ROUTES: list[Route] = [
-    get("/api/pipelines/{id}/stages/{stage}", list_jobs),
-    get("/api/pipelines/{id}/stages/{stage}/jobs/{job}", show_job),
-]

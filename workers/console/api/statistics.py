@@ -1,13 +1,12 @@
-"""`/api/functions` and `/api/statistics`: what has run in the last day, and how long it took."""
+"""What has run in the last day, and how long it took."""
 
 from typing import Any
 
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.workers.console.api.activity import marks_since
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.responses import get
+from coord.workers.console.operation import JsonObject, operation
 from coord.workers.statistics.counts import (
     KEPT_MS,
     PERIOD_MS,
@@ -21,11 +20,22 @@ from coord.workers.statistics.reader import deployments
 from coord.workers.worker_registry import knowing_workers
 
 _HOUR_MS = 3_600_000
+_FIGURES = {
+    **dict.fromkeys(("done", "retried", "dead"), int),
+    **dict.fromkeys(("wait_p50_ms", "wait_p95_ms", "run_p50_ms", "run_p95_ms"), float | None),
+}
+_STATISTICS = {
+    **{"unix_ms": int, "period_ms": int, "total": _FIGURES},
+    **{"periods": [_FIGURES | {"unix_ms": int}], "marks": list[JsonObject]},
+    **{each: [{"ms": float, "count": int}] for each in ("waits", "runs")},
+    **dict.fromkeys(("queues", "workers", "limits"), list[str]),
+}
 
 
-async def list_functions(request: Request) -> list[dict[str, Any]]:
+@operation("GET /functions", released=True, answer=[_FIGURES | {"name": str}])
+async def list_functions(request: Request, queue: str = "") -> list[dict[str, Any]]:
     """Return the functions that have run, or that a living worker knows, with their totals."""
-    console, queue = console_of(request), request.query_params.get("queue", "")
+    console = console_of(request)
     found: dict[str, Counts] = {}
     for period in (await console.statistics.last_day()).values():
         for each in period.of(queue, ""):
@@ -37,10 +47,10 @@ async def list_functions(request: Request) -> list[dict[str, Any]]:
     ]
 
 
-async def show_statistics(request: Request) -> dict[str, Any]:
+@operation("GET /statistics", released=True, answer=_STATISTICS)
+async def show_statistics(request: Request, queue: str = "", name: str = "") -> dict[str, Any]:
     """Return the figures of a `queue`, a function's `name`, or all: in total, and by period."""
-    console, query = console_of(request), request.query_params
-    queue, name = query.get("queue", ""), query.get("name", "")
+    console = console_of(request)
     periods, now_unix_ms = (
         await console.statistics.last_day(),
         console.jobs.site.timer.now_unix_ms(),
@@ -110,9 +120,3 @@ def _figures(counts: Counts) -> dict[str, Any]:
 def _distribution(times: Times) -> list[dict[str, float]]:
     buckets = range(min(times), max(times) + 1) if times else ()
     return [{"ms": middle_ms(bucket), "count": times.get(bucket, 0)} for bucket in buckets]
-
-
-ROUTES: list[Route] = [
-    get("/api/functions", list_functions),
-    get("/api/statistics", show_statistics),
-]

@@ -1,18 +1,20 @@
-"""`/api/workers` and `/api/members`: list, drain and stop workers; list members."""
+"""List, drain and stop workers; list members."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
 from starlette.requests import Request
-from starlette.routing import Route
 
 from coord.diagnostics.members import leader_text, read_member_list
 from coord.errors import Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
-from coord.workers.console.responses import get, post, read_body
+from coord.workers.console.operation import (
+    JsonObject,
+    Operation,
+    operation,
+)
 from coord.workers.overview.reader import read_members
 from coord.workers.overview.text import member_json
 from coord.workers.worker_registry import WorkerCommand, knowing_workers, send_command
@@ -22,6 +24,7 @@ class EmptyBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A body without fields."""
 
 
+@operation("GET /workers", released=True, answer=[{"name": str, "functions": list[str] | None}])
 async def list_workers(request: Request) -> list[dict[str, Any]]:
     """Return the living workers by name, with their running jobs and known functions."""
     jobs = console_of(request).jobs
@@ -32,6 +35,11 @@ async def list_workers(request: Request) -> list[dict[str, Any]]:
     ]
 
 
+@operation(
+    "GET /members",
+    released=True,
+    answer={"leader": str, "members": list[JsonObject], "listed": list[JsonObject]},
+)
 async def list_members(request: Request) -> dict[str, Any]:
     """Return the members of the cluster, as each reports itself and as the leader lists them."""
     jobs = console_of(request).jobs
@@ -43,23 +51,17 @@ async def list_members(request: Request) -> dict[str, Any]:
     }
 
 
-def _end_worker(order: WorkerCommand) -> Callable[[Request], Awaitable[dict[str, Any]]]:
-    """Return the handler that tells a worker to end after its jobs, or within its grace period."""
-
-    async def end(request: Request) -> dict[str, Any]:
-        jobs, name = console_of(request).jobs, request.path_params["name"]
-        await read_body(request, EmptyBody)
+def _end_worker(order: WorkerCommand) -> Operation:
+    async def end(request: Request, name: str, body: EmptyBody) -> JsonObject:
+        """Tell a worker to end: after its jobs (drain), or within its grace period (stop)."""
+        jobs = console_of(request).jobs
         if not await send_command(jobs.client, jobs.places, name, order):
             raise Refused(f"no living worker named {name!r:.200}")
         await jobs.activity.record(order.value, "worker", name)
         return {"worker": name, "told_to": order.value}
 
-    return end
+    route, answer = f"POST /workers/{{name}}/{order.value}", {"worker": str, "told_to": str}
+    return operation(route, released=True, name=f"{order.value}_worker", answer=answer)(end)
 
 
-ROUTES: list[Route] = [
-    get("/api/workers", list_workers),
-    post("/api/workers/{name}/drain", _end_worker(WorkerCommand.DRAIN)),
-    post("/api/workers/{name}/stop", _end_worker(WorkerCommand.STOP)),
-    get("/api/members", list_members),
-]
+drain_worker, stop_worker = _end_worker(WorkerCommand.DRAIN), _end_worker(WorkerCommand.STOP)

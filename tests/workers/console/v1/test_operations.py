@@ -136,7 +136,7 @@ def test_tokens_have_the_rights_of_their_users(api):
     api(f"/jobs/{other}", status=403, user="mailer")
 
 
-def test_a_temporary_token_expires_and_a_cookie_does_not_count(api, monkeypatch):
+def test_a_temporary_token_expires_and_a_cookie_alone_does_not_count(api, monkeypatch):
     monkeypatch.setattr("coord.workers.console.sessions.TEMPORARY_S", 0)
     with browse(reaching(api.endpoints, SPACE), SPACE, app) as browser:
 
@@ -148,7 +148,8 @@ def test_a_temporary_token_expires_and_a_cookie_does_not_count(api, monkeypatch)
         wait_for(lambda: status(short) == 401, 30, lambda: "it has not expired")
         browser.post("/api/log-in", user="operator", password="operator")
         assert status("of.a.proxy") == 200
-        browser.post("/api/v1/jobs", 401, **echo())
+        assert browser.http.post("/api/v1/jobs", json=echo()).status_code == 401
+        browser.post("/api/v1/jobs", **echo())  # with the token of the pages
 
 
 def test_all_options_are_described_and_reach_the_job(api, queue):

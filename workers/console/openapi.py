@@ -2,13 +2,13 @@
 
 import inspect
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 import msgspec
 
 from coord.version import VERSION
+from coord.workers.console.operation import Operation
 from coord.workers.console.responses import Failure
-from coord.workers.console.v1.operation import Operation
 
 FAILURES = {
     400: "The request does not match this description.",
@@ -51,6 +51,12 @@ def describe(operations: Iterable[Operation]) -> Json:
     }
 
 
+def any_value(kind: type) -> Json:
+    """Return the schema of `object`, for which msgspec has none."""
+    assert kind is object
+    return {"description": "Any JSON value."}
+
+
 class _Schemas:
     """Collects the named schemas that others refer to."""
 
@@ -59,12 +65,13 @@ class _Schemas:
 
     def of(self, kind: Any) -> Json:
         (schema,), named = msgspec.json.schema_components(
-            [kind], ref_template="#/components/schemas/{name}"
+            [kind], ref_template="#/components/schemas/{name}", schema_hook=any_value
         )
-        for name, each in named.items():
+        for name, each in _explicit(named).items():
             known = self.named.setdefault(name, each)
             assert known == each, f"two types are named {name}"
-        return schema
+        found: Json = _explicit(schema)
+        return found
 
     def content(self, kind: Any) -> Json:
         return {"application/json": {"schema": self.of(kind)}}
@@ -72,7 +79,7 @@ class _Schemas:
 
 def _operation(operation: Operation, schemas: _Schemas) -> Json:
     summary, _, details = (inspect.getdoc(operation.handler) or "").partition("\n\n")
-    first, *words = operation.handler.__name__.split("_")
+    first, *words = operation.name.split("_")
     failures = {str(each): {"$ref": f"#/components/responses/Status{each}"} for each in FAILURES}
     found: Json = {
         "operationId": first + "".join(map(str.title, words)),
@@ -86,21 +93,61 @@ def _operation(operation: Operation, schemas: _Schemas) -> Json:
                 "required": each.is_required,
                 "schema": schemas.of(each.kind),
             }
-            for each in operation.parameters.values()
+            for each in operation.described
         ],
         "responses": {"200": _success(operation, schemas), **failures},
     }
     if body := operation.types.get("body"):
-        found["requestBody"] = {"required": True, "content": schemas.content(body)}
+        is_empty = not any(each.required for each in msgspec.structs.fields(body))
+        found["requestBody"] = {"required": not is_empty, "content": schemas.content(body)}
     return found
 
 
 def _success(operation: Operation, schemas: _Schemas) -> Json:
     if operation.events is None:
-        return {"description": "Success.", "content": schemas.content(operation.types["return"])}
+        return {"description": "Success.", "content": schemas.content(answer_type(operation))}
     names = ", ".join(f"`{name}` ({kind.__name__})" for name, kind in operation.events.items())
     events = {name: schemas.of(kind) for name, kind in operation.events.items()}
     return {
         "description": f"Server-sent events whose data is JSON: {names}.",
         "content": {"text/event-stream": {"x-events": events}},
     }
+
+
+def answer_type(operation: Operation) -> Any:
+    """Return the type that describes the answers of an operation."""
+    if operation.answer is None:
+        return operation.types["return"]
+    return _as_type(f"{operation.name}_answer", operation.answer)
+
+
+def _as_type(name: str, shape: Any) -> Any:
+    if isinstance(shape, list):
+        return list[_as_type(name, *shape)]  # type: ignore[misc]
+    if isinstance(shape, tuple):
+        return _as_type(name, shape[0]) | None
+    if not isinstance(shape, dict):
+        return shape
+    fields = {}
+    for key, each in shape.items():
+        field = key.removesuffix("?")
+        kind = _as_type(f"{name}_{field}", each)
+        fields[field] = kind if field == key else NotRequired[kind]
+    return TypedDict(name.title().replace("_", ""), fields)  # type: ignore[operator]
+
+
+def _explicit(schema: Any) -> Any:
+    """Return a schema with the defaults of JSON Schema that generators of clients do not assume."""
+    if isinstance(schema, list):
+        return [_explicit(each) for each in schema]
+    if not isinstance(schema, dict):
+        return schema
+    found = {
+        key: each if key in ("default", "examples") else _explicit(each)
+        for key, each in schema.items()
+    }
+    if found.get("type") == "array":
+        found.setdefault("items", {})
+    if found.get("type") == "object" and "properties" not in found:
+        found.setdefault("additionalProperties", True)
+    return found

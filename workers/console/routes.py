@@ -7,14 +7,41 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Match, Route
 
+from coord.workers.console.api import (
+    activity,
+    calendar,
+    celery,
+    coordination,
+    enqueue,
+    errors,
+    flows,
+    gates,
+    job_results,
+    jobs,
+    live,
+    overview,
+    pipelines,
+    queues,
+    runs,
+    schedules,
+    session,
+    stages,
+    statistics,
+    workers,
+)
+from coord.workers.console.openapi import Json, describe
+from coord.workers.console.operation import Operation
 from coord.workers.console.request_guard import V1
-from coord.workers.console.responses import error_response, get
-from coord.workers.console.v1 import backfills, job_results, jobs, pipelines
-from coord.workers.console.v1.openapi import Json, describe
+from coord.workers.console.responses import error_response, get, post
 
-OPERATIONS = [
-    each for part in (jobs, job_results, pipelines, backfills) for each in part.OPERATIONS
-]
+_RESOURCES = (
+    enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, runs, calendar, gates,
+    queues, celery, workers, statistics, overview, activity, live, coordination, session,
+)  # fmt: skip
+_ALL = dict.fromkeys(
+    each for part in _RESOURCES for each in vars(part).values() if isinstance(each, Operation)
+)
+OPERATIONS = [each for each in _ALL if each.path]
 
 
 @cache
@@ -41,6 +68,12 @@ ROUTES: list[Route] = [
     get("/openapi.json", show_description),
     get(f"{V1}/openapi.json", show_description),
     *(Route(V1 + each.path, each.respond, methods=[each.method]) for each in OPERATIONS),
+    *(
+        (get if each.method == "GET" else post)(f"/api{each.released}", each)
+        for each in sorted(_ALL, key=lambda each: each.released.count("{"))  # /jobs/count is no id
+        if each.released
+    ),
+    *(route for part in _RESOURCES for route in getattr(part, "ROUTES", ())),
 ]
 FALLBACK = Route(V1 + "/{rest:path}", _refuse, methods=list(HTTPMethod))
 """Answers 404 or 405 where the route of the pages would match."""

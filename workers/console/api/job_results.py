@@ -19,8 +19,11 @@ from coord.recipes.progress import Progress
 from coord.workers.app.handle import AsyncJobHandle, result_of
 from coord.workers.codecs.chain import Codecs, unblocking
 from coord.workers.console.console import console_of
+from coord.workers.console.operation import (
+    Wait,
+    operation,
+)
 from coord.workers.console.responses import Failure, event_stream, server_event
-from coord.workers.console.v1.operation import Operation, Wait
 from coord.workers.errors import JobFailed
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
@@ -68,10 +71,14 @@ class StreamItem(msgspec.Struct):
     index: int
 
 
+_LAST: dict[str, type] = {"end": Job, "failure": Failure}
+
+
 class ValueEncoded(Refused):
     """A value is encoded, and this console does not decode it."""
 
 
+@operation("GET /jobs/{id}", verbatim=True)
 async def get_job(request: Request, id: Id, wait: Wait = 0) -> Job:
     """Return a job with its result.
 
@@ -84,6 +91,7 @@ async def get_job(request: Request, id: Id, wait: Wait = 0) -> Job:
     return await _job(handle)
 
 
+@operation("GET /jobs/{id}/events", events={"progress": Progress, **_LAST})
 async def follow_job(request: Request, id: Id) -> Response:
     """Follow the progress of a job until it ends."""
     handle, store = _handle(request, id), console_of(request).jobs
@@ -96,6 +104,7 @@ async def follow_job(request: Request, id: Id) -> Response:
     return await _until_end(handle, events())
 
 
+@operation("GET /jobs/{id}/streams/{name}", events={"item": StreamItem, **_LAST})
 async def follow_stream(
     request: Request, id: Id, name: str, last_event_id: LastOffset = -1
 ) -> Response:
@@ -112,6 +121,7 @@ async def follow_stream(
     return await _until_end(handle, events())
 
 
+@operation("GET /jobs/{id}/state/{name}", verbatim=True)
 async def get_state(request: Request, id: Id, name: str) -> PublishedState:
     """Return what a durable function has published with `flow.set_state`."""
     with explaining_codecs():
@@ -195,12 +205,3 @@ async def _until_end(
             yield server_event("failure", Failure.of(error))
 
     return event_stream(all_events())
-
-
-_LAST: dict[str, type] = {"end": Job, "failure": Failure}
-OPERATIONS = [
-    Operation("GET", "/jobs/{id}", get_job),
-    Operation("GET", "/jobs/{id}/events", follow_job, {"progress": Progress, **_LAST}),
-    Operation("GET", "/jobs/{id}/streams/{name}", follow_stream, {"item": StreamItem, **_LAST}),
-    Operation("GET", "/jobs/{id}/state/{name}", get_state),
-]

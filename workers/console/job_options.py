@@ -1,4 +1,4 @@
-"""The options of a job as part of a request body, derived from their table."""
+"""The options of a job and the settings of a schedule in request bodies, from their tables."""
 
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, get_type_hints
@@ -6,8 +6,10 @@ from typing import TYPE_CHECKING, Annotated, Any, get_type_hints
 import msgspec
 
 from coord.aliases import alias_of, unit_of
-from coord.workers.console.v1.operation import Body
+from coord.workers.console.openapi import any_value
+from coord.workers.console.operation import Body
 from coord.workers.jobs.options import OPTIONS, JobOptions
+from coord.workers.schedules.settings import SETTING_TYPES
 
 _DURATION = 'In seconds, or a text such as "500ms" or "2h".'
 _TEXTS = {"at": "In RFC 3339, with an offset.", "key": 'A text, or a template such as "{user}".'}
@@ -34,6 +36,21 @@ def _as_body(source: Any, doc: str) -> type:
     return msgspec.defstruct(source.__name__, fields, bases=(Body,), namespace={"__doc__": doc})
 
 
+def _setting_schemas() -> dict[str, Any]:
+    """Describe the settings; `checked_settings` checks them, as on every other path."""
+    found: dict[str, Any] = {}
+    for name, kind in SETTING_TYPES.items():
+        schema = msgspec.json.schema(float | str if unit_of(name) else kind, schema_hook=any_value)
+        about = {"description": _DURATION} if unit_of(name) else {}
+        named = list(schema.pop("$defs", {}).values())  # which cannot be referred to from here
+        is_enum = len(named) == 1 and "enum" in named[0]
+        found[alias_of(name) or name] = named[0] if is_enum else {} if named else schema | about
+    return found
+
+
+Settings = Annotated[
+    dict[str, Any], msgspec.Meta(extra_json_schema={"properties": _setting_schemas()})
+]
 if TYPE_CHECKING:
     Options = Body
 else:

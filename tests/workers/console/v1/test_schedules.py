@@ -1,0 +1,107 @@
+"""Schedules under /api/v1, at a console in this process."""
+
+from functools import partial
+
+import pytest
+
+from coord.workers.jobs.states import State
+
+pytestmark = pytest.mark.integration
+AT = "/api/v1/schedules"
+YEARLY = {"job": "push", "cron": "0 9 1 1 *", "overlap": "allow"}
+
+
+def create(browser, name, **settings):
+    return browser.post(AT, name=name, settings=YEARLY | settings)
+
+
+def keyed(browser, path, key, status=200, **body):
+    reply = browser.http.post(path, json=body, headers={"idempotency-key": key})
+    assert reply.status_code == status, reply.text
+    return reply.json()
+
+
+def names(page):
+    return [each["name"] for each in page["schedules"]]
+
+
+def waiting(browser):
+    return browser.call(partial(browser.jobs.counts, "default"))[State.READY]
+
+
+def test_the_list_has_search_pages_and_the_last_run(browser):
+    for name in ("a-Offer", "b-offer", "c-news", "d-offer"):
+        create(browser, name, paused=name == "d-offer")
+    first = browser.get(f"{AT}?limit=3")
+    assert (names(first), first["count"]) == (["a-Offer", "b-offer", "c-news"], 4)
+    rest = browser.get(f"{AT}?limit=3&after={first['after']}")
+    assert (names(rest), rest["after"]) == (["d-offer"], "")
+    found = browser.get(f"{AT}?search=OFFER+push&limit=1&after=a-Offer")
+    assert (names(found), found["count"], found["after"]) == (["b-offer"], 3, "b-offer")
+    assert names(browser.get(f"{AT}?search=offer&paused=false")) == ["a-Offer", "b-offer"]
+
+    def last_runs():
+        rows = browser.get(f"{AT}?limit=2")["schedules"]
+        return [each["last_run"] and each["last_run"]["state"] for each in rows]
+
+    browser.post(f"{AT}/b-offer/run")
+    job = browser.post(f"{AT}/b-offer/run")["id"]
+    assert last_runs() == [None, "waiting"]
+    browser.post(f"/api/v1/jobs/{job}/cancel")
+    assert last_runs() == [None, "cancelled"]
+
+
+def test_an_edit_changes_only_what_it_names(browser):
+    made = create(browser, "a", args={"title": "你好", "api_key": "secret", "old": 1})
+    assert "already" in browser.post(AT, 409, name="a", settings=YEARLY)["error"]
+    browser.post(f"{AT}/b/edit", 404, settings=YEARLY)
+    edit = {"settings": {"args": {"title": "再见"}, "jitter": "5s"}, "unset": ["old"]}
+    changes = browser.post(f"{AT}/a/preview", **edit)["changes"]
+    assert {each["setting"] for each in changes} == {"args.title", "args.old", "jitter_ms"}
+    browser.post(f"{AT}/a/edit", revision=made["revision"], **edit)
+    browser.post(f"{AT}/a/edit", 409, revision=made["revision"], settings={"priority": 1})
+    assert "secret" not in str(browser.get(f"{AT}/a"))
+    stored = browser.call(partial(browser.sessions.anonymous.schedules.find, "a")).schedule
+    assert (stored.job.args, stored.jitter_ms) == ({"title": "再见", "api_key": "secret"}, 5000)
+
+
+@pytest.mark.parametrize(
+    ("action", "body"),
+    [("edit", {"settings": {"priority": 1}}), ("pause", {}), ("remove", {}), ("undo", {})],
+)
+def test_a_repeated_edit_does_not_overwrite_a_later_one(browser, action, body):
+    created = keyed(browser, AT, "new", name="a", settings=YEARLY)
+    assert keyed(browser, AT, "new", name="a", settings=YEARLY)["revision"] == created["revision"]
+    browser.post(f"{AT}/a/edit", settings={"priority": 2})
+    first = keyed(browser, f"{AT}/a/{action}", "k", **body)
+    later = browser.post(f"{AT}/a/undo", to=2)
+    assert keyed(browser, f"{AT}/a/{action}", "k", **body) == first
+    assert browser.get(f"{AT}/a")["revision"] == later["revision"]
+    keyed(browser, f"{AT}/a/{action}", "k", 422, **body, why="another")
+
+
+def test_an_action_on_many_names_each_failure_and_is_repeatable(browser):
+    create(browser, "a")
+    many = partial(keyed, browser, "/api/v1/bulk/schedules", "k", names=["a", "b", "a", "no name"])
+    first = many(action="run")
+    assert first["done"] == ["a"]
+    assert [(each["name"], each["code"]) for each in first["failed"]] == [
+        ("b", "unknown_schedule"),
+        ("no name", "misuse"),
+    ]
+    create(browser, "b")
+    assert (many(action="run")["done"], waiting(browser)) == (["a", "b"], 2)
+    many(action="pause")
+    assert names(browser.get(f"{AT}?paused=true")) == ["a", "b"]
+
+
+def test_only_a_page_with_its_token_acts_as_a_person(browser):
+    create(browser, "a")
+    browser.http.post(f"{AT}/a/run")
+    browser.post(f"{AT}/a/run")
+    records = browser.get("/api/v1/activity")["records"]
+    assert [(each["action"], each["source"]) for each in records] == [
+        ("run", "console"),
+        ("set", "console"),
+    ]
+    assert browser.http.get(AT, headers={"x-coord-token": "stale"}).status_code == 403

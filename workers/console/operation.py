@@ -1,0 +1,200 @@
+"""Operations, whose annotations both validate requests and describe them in OpenAPI.
+
+An operation is served under `/api/v1`. If a release has offered it under `/api`, it is also served
+there, and reads requests as leniently as that release did.
+"""
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from functools import cached_property, partial
+from typing import Annotated, Any, Literal, get_origin, get_type_hints
+
+import msgspec
+from attrs import field, frozen
+from starlette.requests import Request
+from starlette.responses import Response
+
+from coord.errors import CoordError, ErrorCode, Misuse
+from coord.workers.console.console import console_of
+from coord.workers.console.request_guard import TOKEN_HEADER
+from coord.workers.console.responses import (
+    decode_body,
+    failure_response,
+    json_response,
+    page_response,
+    read_body,
+    status_of,
+)
+
+HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
+WAIT_S_MAX = 50  # proxies usually give up after 60 s
+JsonObject = dict[str, Any]
+Handler = Callable[..., Awaitable[Any]]
+Wait = Annotated[
+    int, msgspec.Meta(ge=0, le=WAIT_S_MAX, description="Seconds to wait for the end, at most.")
+]
+After = Annotated[str, msgspec.Meta(description="The `after` of the previous page.")]
+
+
+class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The base of request bodies. A new field with a default does not change their hashes."""
+
+
+class Done(msgspec.Struct):
+    """The change is stored."""
+
+
+@frozen
+class Parameter:
+    """A value in the URL or in a header; `name` is its name there."""
+
+    name: str
+    location: Literal["path", "query", "header"]
+    kind: Any
+    is_required: bool
+
+
+@frozen
+class Operation:
+    """A handler with its method and paths; see `operation`."""
+
+    handler: Handler
+    method: str
+    path: str
+    released: str
+    name: str
+    answer: object = field(default=None, eq=False)
+    events: dict[str, type] | None = field(default=None, eq=False)
+    query: type[msgspec.Struct] | None = None
+    verbatim: bool = False
+
+    @cached_property
+    def types(self) -> dict[str, Any]:
+        """The annotations of the handler."""
+        return get_type_hints(self.handler, include_extras=True)
+
+    @cached_property
+    def parameters(self) -> dict[str, Parameter]:
+        """The parameters, by their names in the handler."""
+        in_path = re.findall(r"{(\w+)}", self.path or self.released)
+        return {
+            name: Parameter(
+                HEADERS.get(name, name),
+                "path" if name in in_path else "header" if name in HEADERS else "query",
+                self.types[name],
+                each.default is each.empty,
+            )
+            for name, each in inspect.signature(self.handler).parameters.items()
+            if name not in ("request", "body")
+        }
+
+    @cached_property
+    def described(self) -> list[Parameter]:
+        """All parameters, with those that the handler reads itself."""
+        fields = msgspec.structs.fields(self.query) if self.query else ()
+        own = (Parameter(each.name, "query", each.type, False) for each in fields)
+        return [*self.parameters.values(), *own]
+
+    async def __call__(self, request: Request) -> Any:
+        """Return the answer to a request at the released path."""
+        arguments = self._parameters(request, is_lenient=True)
+        if kind := self.types.get("body"):
+            arguments["body"] = await read_body(request, kind)
+        return await self.handler(request, **arguments)
+
+    async def respond(self, request: Request) -> Response:
+        """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
+        try:
+            arguments = await self._arguments(request)
+        except Misuse as error:
+            is_large = error.code is ErrorCode.REQUEST_TOO_LARGE
+            return failure_response(error, 413 if is_large else 400)
+        try:
+            log, is_page = console_of(request).jobs.activity, TOKEN_HEADER in request.headers
+            async with log.acting("console") if is_page else nullcontext():
+                found = await self.handler(request, **arguments)
+        except CoordError as error:
+            return failure_response(error, 422 if isinstance(error, Misuse) else status_of(error))
+        if isinstance(found, Response):
+            return found
+        return json_response(found) if self.verbatim and not is_page else page_response(found)
+
+    async def _arguments(self, request: Request) -> dict[str, object]:
+        known = {each.name for each in self.described if each.location == "query"}
+        if unknown := request.query_params.keys() - known:
+            there = ", ".join(sorted(known)) or "none"
+            raise Misuse(f"unknown parameter {min(unknown)!r:.100}; this operation has: {there}")
+        arguments = self._parameters(request, is_lenient=False)
+        if kind := self.types.get("body"):
+            decode = partial(msgspec.json.decode, type=kind)
+            arguments["body"] = await decode_body(request, lambda body: decode(body or b"{}"))
+        return arguments
+
+    def _parameters(self, request: Request, *, is_lenient: bool) -> dict[str, object]:
+        return {
+            name: value
+            for name, each in self.parameters.items()
+            if (value := _read_parameter(request, each, is_lenient)) is not None
+        }
+
+
+def operation(
+    route: str,
+    *,
+    released: bool | str = False,
+    name: str = "",
+    answer: object = None,
+    events: dict[str, type] | None = None,
+    query: type[msgspec.Struct] | None = None,
+    verbatim: bool = False,
+) -> Callable[[Handler], Operation]:
+    """Make a function an operation under `/api/v1`. Its docstring is published.
+
+    The function takes the request, and then by name `body`, the variables of the path, HEADERS, and
+    the parameters of the query.
+
+    Args:
+        route: the method and the path, such as "GET /queues/{name}".
+        released: whether it is also served under `/api`, or its other path there.
+        name: the name in generated clients; by default, that of the function.
+        answer: if it returns a dict, the types of its fields, with "?" after the names of those
+            that may be missing; `[FIELDS]` is a list of such, and `(FIELDS, None)` one or null.
+        events: if it returns server-sent events, the type of their data by name.
+        query: further parameters of the query, which the function reads itself.
+        verbatim: programs get the answer with the secrets that URLs in it may have.
+    """
+    method, path = route.split()
+    old = released if isinstance(released, str) else path if released else ""
+    return lambda handler: Operation(
+        handler, method, path, old, name or handler.__name__, answer, events, query, verbatim
+    )
+
+
+def adapter(route: str) -> Callable[[Handler], Operation]:
+    """Make a function a released route under `/api`, whose operation has another body or answer."""
+    method, path = route.split()
+    return lambda handler: Operation(handler, method, "", path, handler.__name__)
+
+
+def _read_parameter(request: Request, parameter: Parameter, is_lenient: bool) -> Any:
+    """Return the value of a parameter, or None if it is absent; raise Misuse if it is invalid."""
+    name = parameter.name
+    if parameter.location == "path":
+        texts = [request.path_params[name]]
+    else:
+        source = request.headers if parameter.location == "header" else request.query_params
+        texts = source.getlist(name)
+    if get_origin(parameter.kind) is tuple:
+        return tuple(texts) or None
+    if is_lenient and parameter.kind is bool:
+        return bool(texts)
+    if is_lenient:
+        texts = [each for each in texts[-1:] if each or parameter.location != "header"]
+    if len(texts) > 1 or (parameter.is_required and not texts):
+        raise Misuse(f"{name} must be given once")
+    try:
+        return msgspec.convert(texts[0], parameter.kind, strict=False) if texts else None
+    except msgspec.ValidationError as error:
+        raise Misuse(f"{name} is invalid: {error}") from None
