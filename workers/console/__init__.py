@@ -1,9 +1,10 @@
 """The web console for jobs, and its JSON API.
 
 server, application        the HTTP server, and the ASGI application
-api/                       the routes, one module per resource
-v1/, bearer                the API for programs, and its tokens
-idempotency                receipts for the header Idempotency-Key
+api/                       the operations of the HTTP API, one module per resource
+operation, routes, openapi how a typed function becomes an operation, its routes and description
+job_options                the options of jobs and the settings of schedules, in request bodies
+bearer, idempotency        the headers Authorization and Idempotency-Key
 pages/, static_files       what the browser runs, and how it is served
 console, responses         what the routes share: stores, request bodies, errors
 coordination/              reads keys, their changes, and locks

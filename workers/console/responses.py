@@ -149,6 +149,22 @@ async def read_bytes(request: Request) -> bytes:
     return body
 
 
+def int_parameter(request: Request, name: str, default: int, most: int) -> int:
+    """Return a number from the query string; operations have typed parameters instead.
+
+    Raises:
+        Misuse: it is not a number from 1 to `most`.
+    """
+    text = request.query_params.get(name)
+    if text is None:
+        return default
+    if not text.isdecimal() or len(text) > len(str(most)) or not 1 <= int(text) <= most:
+        raise Misuse(
+            f"{name} is {text!r:.100}, not a number from 1 to {most}", ErrorCode.INVALID_OPTION
+        )
+    return int(text)
+
+
 def json_response(value: object, status: int = 200) -> Response:
     """Return a response with a value as JSON."""
     return Response(

@@ -8,6 +8,7 @@ enqueue, debounce, spawns       creating jobs
 lookup, listing, search, waits  reading jobs, and waiting for their end
 cancellation, wakeup, purge     changing and removing jobs
 quota, quota_usage, quota_guard how much a queue may hold, and how a producer keeps to that
+receipts                        what makes a repeated request harmless
 isolation                       the keys and groups that belong to one queue
 bulk_transitions                the most frequent transitions, for many jobs in one operation
 features, functions             what the living workers support, for rolling upgrades

@@ -5,6 +5,7 @@ times, calendar         the due times of a rule (no I/O)
 gaps, periods, repeats  skips and pauses until a time; edits that would send twice (no I/O)
 expiry                  deletes a schedule after its last run
 store, edits            `ScheduleStore`, and edits with their history
+listing                 a page of the schedules that match a search
 plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision
 runs, manual_runs       the history of runs; runs on request and backfills

@@ -29,6 +29,7 @@ PAGE_RUNS = 30
 RUNS_MAX = 1_000
 GRID_DAYS = 21
 GRID_DAYS_MAX = 92
+RunsLimit = Annotated[int, msgspec.Meta(ge=1, le=RUNS_MAX)]
 
 
 class Period(Body, frozen=True):
@@ -84,19 +85,26 @@ _BACKFILL = {"total": int, "started": int, "paused": bool, "text": str}
 
 @operation(
     "GET /schedules/{name}/runs",
-    released=True,
     answer={"runs": [RUN], "backfill": (_BACKFILL, None)},
     verbatim=True,
 )
-async def list_runs(
-    request: Request, name: Name, limit: Annotated[int, msgspec.Meta(ge=1, le=RUNS_MAX)] = PAGE_RUNS
-) -> JsonObject:
+async def list_runs(request: Request, name: Name, limit: RunsLimit = PAGE_RUNS) -> JsonObject:
     """Return the last runs of a schedule, oldest first, and its backfill if one is under way."""
     store, shown = console_of(request).schedules, None
     if found := await store.get_backfill(name):  # first, so that an ended one has all its runs
         shown = redacted(found, full=True) | {"text": backfill_text(found)}
         shown |= {"total": found.total, "started": found.started, "paused": found.paused}
-    return {"runs": list(map(record_json, await store.runs(name, limit))), "backfill": shown}
+    runs = [record_json(run) | {"due": run.due} for run in await store.runs(name, limit)]
+    return {"runs": runs, "backfill": shown}
+
+
+@adapter("GET /schedules/{name}/runs")
+async def list_runs_with_offsets(
+    request: Request, name: Name, limit: RunsLimit = PAGE_RUNS
+) -> object:
+    """Return the runs of a schedule, with "+00:00" in place of "Z"."""
+    found = await list_runs.handler(request, name, limit)
+    return found | {"runs": [run | {"due": run["due"].isoformat()} for run in found["runs"]]}
 
 
 @operation("GET /schedules/{name}/grid", released=True)

@@ -424,7 +424,7 @@ def test_a_backfill_is_paused_resumed_and_cancelled(api, queue):
 def test_refusals_of_the_protocol_are_json(api):
     url, headers = f"{api.urls[0]}/jobs", api.headers()
     replies = [
-        api.http.get(url),
+        api.http.get(f"{api.urls[0]}/batches"),
         api.http.post(url + "z"),
         api.http.post(url, data={"name": "echo"}, headers=headers),
         api.http.post(url, json=echo(), headers=headers | {"origin": "http://other.example"}),
