@@ -252,3 +252,21 @@ def test_stored_patterns_stay_readable_and_older_versions_do_not_see_them():
     plain, narrow = permission("read", "a"), permission("write", "b/", prefix=True, pattern="b/*x")
     assert records.roles.decode(stored) == records.Role.of([narrow, plain])
     assert msgspec.msgpack.decode(stored, type=OlderRole).permissions == (plain,)
+
+
+def test_its_large_calls_reach_a_batch_gate_as_a_whole(endpoints):
+    with App(endpoints, user="root", password=ROOT_PASSWORD) as root:
+        root.gates.set(Gate("batch", Signal("go"), "mail", "empty"))
+        with App(endpoints, user="isolated", password="isolated") as app:
+            send = app.job(name="send", queue="mail")(lambda: None)
+            handles = app.enqueue_many(send.options(group="mail:all").call() for _ in range(600))
+        root.gates.remove("batch")
+    with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as client:
+        first, last = (int(each.id.item[1:17], 16) for each in (handles[0], handles[-1]))
+        marks = [
+            client.get("coord/queue/mail/left/@filling/call/", prefix=True, revision=at).count
+            for at in (first, last, 0)
+        ]
+        client.delete("coord/queue/mail/ready/", prefix=True)
+    assert first < last
+    assert marks == [1, 1, 0]

@@ -14,10 +14,10 @@ from attrs import define, field, frozen
 from coord.client import ops
 from coord.client.tasks import first_of
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import Put, TxnOp
+from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.interfaces import KeyStore, next_batch, only
+from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.gates.condition_reads import is_job_of
@@ -31,7 +31,7 @@ from coord.workers.gates.released import (
     pass_released,
 )
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
-from coord.workers.jobs.filling import CALL_MS_MAX, filling_read
+from coord.workers.jobs.filling import MARK_MS, RENEW_MS, CallKeys, read_filling
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
 from coord.workers.jobs.site import Site
@@ -42,6 +42,7 @@ from coord.workers.steward.chore import Tenure
 HISTORY_MAX = 100  # events stored per gate
 HISTORY_SLACK = 20  # additional events before old ones are deleted
 RECOUNT_JOBS_PER_S = 2_000  # while a batch is under way; counting the next one reads past its jobs
+_REST = "the rest of a call of enqueue_many that has waited for room"
 
 log = structlog.get_logger("gates")
 
@@ -144,10 +145,10 @@ class _Keepers:
 
 
 @define
-class _Patience:
-    """Until when a batch gate waits for calls of `enqueue_many`; 0 while there is none."""
+class _Turn:
+    """When a batch gate renews the key that holds back calls of `enqueue_many`; 0 without it."""
 
-    until_unix_ms: int = 0
+    renew_unix_ms: int = 0
 
 
 @frozen
@@ -163,7 +164,7 @@ class Keeper:
         news: set by the owner when one of the gate's own keys has changed.
         absent: the awaited functions of which its queue is known to have no job.
         first: the ends of the keys of the awaited jobs that run first.
-        patience: how long it still waits for calls that fill its queue.
+        turn: whether it holds back calls that would fill its queue.
     """
 
     term: Tenure
@@ -174,7 +175,7 @@ class Keeper:
     news: asyncio.Event
     absent: set[Arrived] = field(factory=set)
     first: set[bytes] = field(factory=set)
-    patience: _Patience = field(factory=_Patience)
+    turn: _Turn = field(factory=_Turn)
 
     @property
     def _places(self) -> GateKeys:
@@ -247,7 +248,7 @@ class Keeper:
                     wakes = (
                         reading.wake_unix_ms,
                         self._fails_unix_ms(state),
-                        self.patience.until_unix_ms,
+                        self.turn.renew_unix_ms,
                     )
                     wake_unix_ms = min(
                         (at for at in wakes if at and at > now_unix_ms), default=None
@@ -269,7 +270,8 @@ class Keeper:
         reading = await read_gate(
             self.term.client, self._places, self.gate, now_unix_ms, state, absent=self.absent
         )
-        if self.gate.rearm == "empty" and await self._is_being_filled(reading, now_unix_ms):
+        if self.gate.rearm == "empty":
+            await self._update_batch(kv, state, reading, now_unix_ms)
             return reading
         if state.first or (reading.arrived and reading.verdict.holds):
             after = await self._after_arrival(state, reading, now_unix_ms)
@@ -286,15 +288,35 @@ class Keeper:
             await self._change(kv, after, reading)
         return reading
 
-    async def _is_being_filled(self, reading: GateReading, now_unix_ms: int) -> bool:
-        """Tell whether a stage or a call had more jobs to come that belong into the same batch."""
-        read = filling_read(self.term.places, self.gate.queue, reading.revision)
-        mark = only((await self.term.client.txn(success=[read])).replies[0])
-        if mark is None or not mark.lease:
-            self.patience.until_unix_ms = 0
-            return mark is not None
-        self.patience.until_unix_ms = self.patience.until_unix_ms or now_unix_ms + CALL_MS_MAX
-        return now_unix_ms < self.patience.until_unix_ms
+    async def _update_batch(
+        self, kv: KeyValue, state: GateState, reading: GateReading, now_unix_ms: int
+    ) -> None:
+        """Open or close a batch gate, so that the jobs of a stage or of a call stay together."""
+        term = self.term
+        filling = await read_filling(term.client, term.places, self.gate.queue, reading.revision)
+        is_due = state.is_split or (reading.verdict.holds and not state.is_open_to_all)
+        await self._hold_back_calls(now_unix_ms, is_waiting=is_due and filling.has_calls)
+        if filling.is_busy or (filling.has_calls and state.is_open_to_all):
+            return
+        after = await self._after(state, reading, now_unix_ms)
+        if after is not None:
+            is_split = filling.has_calls and (after.is_open or state.is_split)
+            after = msgspec.structs.replace(after, is_split=is_split and not after.is_open_to_all)
+            await self._change(kv, after, reading, uses_signals=not state.is_split)
+        elif state.is_split and not filling.has_calls:
+            whole = encode(msgspec.structs.replace(state, is_split=False))
+            await term.client.txn(self._guards(kv), [ops.put(kv.key, whole)])
+
+    async def _hold_back_calls(self, now_unix_ms: int, *, is_waiting: bool) -> None:
+        """Let no call begin while the gate waits for some, which could overlap without end."""
+        client, key = self.term.client, CallKeys(self.term.places, self.gate.queue).turn
+        if is_waiting and now_unix_ms >= self.turn.renew_unix_ms:
+            lease = await client.grant(MARK_MS)
+            await client.txn([self.term.guard()], [ops.put(key, lease=lease.lease)])
+            self.turn.renew_unix_ms = now_unix_ms + RENEW_MS
+        elif self.turn.renew_unix_ms and not is_waiting:
+            await client.txn([self.term.guard()], [ops.delete(key)])
+            self.turn.renew_unix_ms = 0
 
     async def _after_arrival(
         self, state: GateState, reading: GateReading, now_unix_ms: int
@@ -324,9 +346,10 @@ class Keeper:
         """Return the new state; None if it does not change."""
         batches = self.gate.rearm == "empty"
         # The next batch does not wait for the last one, of which a job may be parked for days.
-        may_open = reading.verdict.holds and not state.is_open_to_all
+        may_open = (reading.verdict.holds or state.is_split) and not state.is_open_to_all
         if may_open and (not batches or await self._is_needed(state, reading)):
-            by, openings = reading.verdict.evidence(), state.openings + 1
+            by = (_REST,) if state.is_split else reading.verdict.evidence()
+            openings = state.openings + 1
             revision = reading.revision if batches and not self.gate.admit_late else 0
             return GateState(True, now_unix_ms, by, openings=openings, batch_revision=revision)
         if not state.is_open or await self._stays_open(state, reading):
@@ -355,11 +378,15 @@ class Keeper:
             self.term.client, self.term.places, self.gate, state, reading.revision
         )
 
-    async def _change(self, kv: KeyValue, after: GateState, reading: GateReading) -> None:
+    def _guards(self, kv: KeyValue) -> list[Compare]:
+        spec = ops.modified(self._places.spec(self.gate.name), "==", self.set_revision)
+        return [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
+
+    async def _change(
+        self, kv: KeyValue, after: GateState, reading: GateReading, *, uses_signals: bool = True
+    ) -> None:
         places, gate = self._places, self.gate
-        spec = ops.modified(places.spec(gate.name), "==", self.set_revision)
-        steps = changing(places, gate, after)
-        guards = [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
+        steps, guards = changing(places, gate, after), self._guards(kv)
         if after.has_failed:
             event = LifecycleEvent(
                 EventType.GATE_FAILED, gate.name, unix_ms=after.since_unix_ms, cause=after.by[0]
@@ -367,7 +394,7 @@ class Keeper:
             steps.append(emit(places.space, event))
         elif after.is_open or after.first:
             guards += reading.guards
-            if after.batch_revision:
+            if after.batch_revision and uses_signals:
                 signals = places.signals(gate.name)
                 guards.append(unchanged_since(signals, reading.revision))
                 steps.append(ops.delete(signals, prefix=True))
@@ -393,6 +420,8 @@ def changing(places: GateKeys, gate: Gate, after: GateState, user: str = "") -> 
     if gate.queue and (after.is_open or not after.batch_revision):
         shut = places.shut(gate)
         steps.append(ops.delete(shut) if after.is_open_to_all else ops.put(shut, gate.note))
+    if gate.admit_late and after.is_open:  # nothing else shows calls that the queue has a gate
+        steps.append(ops.put(CallKeys(places.space, gate.queue).gate(gate.name)))
     return steps
 
 

@@ -45,7 +45,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import Gate, GateKeys, GateState
 from coord.workers.gates.released import held_back
-from coord.workers.jobs.filling import filling_prefix, filling_read
+from coord.workers.jobs.filling import CallKeys, filling_prefix, read_filling
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.role_fallback import if_permitted
 
@@ -220,8 +220,8 @@ def watched(places: GateKeys, gate: Gate) -> dict[bytes, bool]:
     The signals of the gate are not included.
     """
     own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
-    filling = {filling_prefix(places.space): True} if own else {}
-    return filling | {
+    marks = (filling_prefix(places.space), CallKeys(places.space, gate.queue).calls) if own else ()
+    return dict.fromkeys(marks, True) | {
         prefix: True
         for leaf in (*store_leaves(_as_evaluated(gate).condition), *own)
         for trigger in triggers(places.space, leaf, ceasing=gate.rearm == "unmet")
@@ -328,9 +328,8 @@ async def explain(
         if (await client.get(places.space.queue(job.queue).dead + job.item.encode())).kvs:
             warnings.append(f"{job} must succeed first, and is dead; see coord job show {job}")
     if gate.rearm == "empty" and reading.verdict.holds:
-        mark = filling_read(places.space, gate.queue)
         with if_permitted():
-            if only((await client.txn(success=[mark])).replies[0]):
+            if (await read_filling(client, places.space, gate.queue)).is_busy:
                 warnings.append("it waits for the remaining jobs of a stage or of enqueue_many")
     is_settled = state.is_open and (state.by_hand or gate.rearm == "never")
     return GateExplanation(

@@ -86,6 +86,8 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
         first: the jobs that it has waited for, which pass alone; it opens once they have succeeded.
         has_failed: whether its timeout is over, or an awaited job has vanished. It then stays shut
             until a user opens it, or lets it wait anew by closing or redefining it.
+        is_split: whether it has opened for a part of a call of `enqueue_many` that waits for room.
+            The rest belongs to the same batch, and is released without the condition.
     """
 
     is_open: bool
@@ -96,6 +98,7 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
     batch_revision: int = 0
     first: tuple[str, ...] = ()
     has_failed: bool = False
+    is_split: bool = False
 
     @property
     def is_open_to_all(self) -> bool:

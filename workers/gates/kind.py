@@ -23,6 +23,7 @@ from coord.workers.gates.gate import (
 )
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.filling import CallKeys
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Kind
@@ -72,6 +73,8 @@ class GateKind(Kind[Gate]):
         steps: list[TxnOp] = []
         if old is not None and old.queue and (new is None or new.queue != old.queue):
             steps.append(ops.delete(places.shut(old)))
+        if old and old.admit_late and not (new and new.admit_late and new.queue == old.queue):
+            steps.append(ops.delete(CallKeys(places.space, old.queue).gate(name)))
         if new is None:
             steps += [
                 ops.delete(at, prefix=True) for at in (places.gate(name), places.history(name))

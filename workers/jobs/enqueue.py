@@ -486,14 +486,14 @@ class _Batch:
         The next transaction is built while the cluster handles this one.
         """
         chunk = self._built.popleft() if self._built else await self._fill()
-        if self.pending:
-            await self.marks.put()
         move = chunk.as_move()
         queues = sorted({placed.new.queue for placed in chunk.placed})
         uniques = sorted(chunk.uniques)
         obstacles = self._obstacles(queues, uniques)
         news = [placed.new for placed in chunk.placed]
         try:
+            if self.pending or self._built:
+                await self.marks.put(max((new.quota_wait_ms for new in news), default=0))
             reply = await self._while_building(
                 self._site.quotas.txn(news, move.compare, move.ops, obstacles)
             )
@@ -519,6 +519,7 @@ class _Batch:
                 },
             )
         self.ids |= chunk.ids(move, reply)
+        self.marks.begun.update(queues)
         return True
 
     async def _while_building(self, txn: Awaitable[TxnReply]) -> TxnReply:
@@ -540,8 +541,9 @@ class _Batch:
         task = asyncio.current_task()
         if wait_ms and task is not None and task.cancelling():
             raise asyncio.CancelledError from error  # the refusal has taken its place
-        await self.marks.delete()  # only a batch can make room
         if not (fitting and wait_ms):
+            if wait_ms and isinstance(error, QuotaExceeded):
+                await self.marks.stall()
             await self._waiting.pause(error, wait_ms)
         for some in filter(None, (chunk.placed[fitting:], chunk.placed[:fitting])):
             self._built.appendleft(part := _Chunk())

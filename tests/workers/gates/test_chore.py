@@ -1,8 +1,11 @@
 """Declared gates open and shut by the store's own events, without anybody waiting on them."""
 
 import asyncio
+import json
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any, Literal
 
 import pytest
@@ -10,9 +13,11 @@ import pytest
 from coord.client.ops import Text
 from coord.errors import Misuse
 from coord.protocol.requests import Compact
+from coord.recipes.errors import Contended
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
+from coord.workers import Quota, QuotaStore
 from coord.workers.errors import UnknownGate
 from coord.workers.gates import chore
 from coord.workers.gates.chore import GateChore
@@ -26,15 +31,26 @@ from coord.workers.gates.conditions import (
     Time,
 )
 from coord.workers.gates.evaluation import read_gate
-from coord.workers.gates.gate import Gate
+from coord.workers.gates.gate import Gate, GateState, decode
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs import enqueue
-from coord.workers.jobs.filling import CALL_MS_MAX, MARK_MS, CallMarks
+from coord.workers.jobs.filling import (
+    MARK_MS,
+    RENEW_MS,
+    TURN_WAIT_MS,
+    CallKeys,
+    CallMarks,
+    Filling,
+    read_filling,
+)
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
+
+GOLDEN = Path(__file__).parents[2] / "golden" / "filling-1.json"
 
 
 class _World:
@@ -379,19 +395,113 @@ async def test_enqueue_many_is_one_batch_however_many_transactions_it_takes(
         assert len(seen) > 2
         assert not any(seen)
         assert await world.is_open("g")
-    assert not (await world.cluster.client().get(b"coord/group/@filling/", prefix=True)).kvs
+    assert not (
+        await world.cluster.client().get(b"coord/queue/q/left/@filling/call", prefix=True)
+    ).kvs
 
 
 @in_loop
-async def test_calls_that_never_end_do_not_hold_a_batch_gate_shut() -> None:
+async def test_overlapping_calls_are_not_split_and_do_not_hold_a_batch_gate_shut() -> None:
     world = _World()
     await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty"))
     async with world.steward():
-        await CallMarks(world.jobs.site, ["q"]).put()
+        await (slow := CallMarks(world.jobs.site, ["q"])).put()
         await world.put("q", 2)
-        world.timer.advance(CALL_MS_MAX - 1)
-        await CallMarks(world.jobs.site, ["q"]).put()
-        assert not await world.is_open("g")
+        later = asyncio.create_task(CallMarks(world.jobs.site, ["q"]).put())
+        for _ in range(40):
+            world.timer.advance(RENEW_MS)
+            world.cluster.advance(RENEW_MS)
+            await slow.put()
+            assert (await world.is_open("g"), later.done()) == (False, False)
         assert "remaining jobs" in (await world.gates.explain("g")).warnings[-1]
-        world.timer.advance(1)
+        await slow.delete()
         assert await world.is_open("g")
+        world.timer.advance(RENEW_MS)
+        await later
+
+
+@in_loop
+async def test_a_call_whose_turn_does_not_come_is_refused() -> None:
+    world = _World()
+    await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty"))
+    await world.cluster.client().put(CallKeys(KeyLayout(), "q").turn)
+    call = asyncio.create_task(CallMarks(world.jobs.site, ["q"]).put())
+    await settle()
+    world.timer.advance(TURN_WAIT_MS)
+    with pytest.raises(Contended, match="batch gate of q"):
+        await call
+
+
+@in_loop
+async def test_a_call_that_begins_while_late_jobs_are_admitted_keeps_the_gate_open() -> None:
+    world = _World()
+    await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty", admit_late=True))
+    async with world.steward():
+        worker = await world.worker()
+        await world.put("q", 2)
+        await (marks := CallMarks(world.jobs.site, ["q"])).put()
+        assert len(await worker.take("q")) == 2
+        assert await world.is_open("g")
+        await marks.delete()
+        assert not await world.is_open("g")
+        await world.gates.remove("g")
+    assert not (await world.cluster.client().get(b"coord/queue/q/left/@fill", prefix=True)).kvs
+
+
+@pytest.mark.parametrize("admit_late", [False, True])
+@pytest.mark.parametrize("condition", [QueueSize("q", 4), Signal("go")])
+@in_loop
+async def test_a_call_that_waits_for_room_is_released_as_a_whole(
+    condition: Condition, admit_late: bool
+) -> None:
+    world, taken = _World(), 0
+    await QuotaStore(world.cluster.client(), KeyLayout(), world.timer).set(
+        "queue.q", Quota(max_jobs=4)
+    )
+    await world.gates.set(Gate("g", condition, "q", "empty", admit_late=admit_late))
+    if isinstance(condition, Signal):
+        await world.gates.signal("g", "go")
+    news = [NewJob("q", Job("f"), quota_wait_ms=60_000)] * 10
+    async with world.steward():
+        worker, call = await world.worker(), asyncio.create_task(world.jobs.enqueue_many(news))
+        for _ in range(6):
+            await settle()
+            taken += len(await worker.take("q"))
+            await world.cluster.client().delete(b"coord/queue/q/held/", prefix=True)
+            world.timer.advance(1_000)
+        assert (len(call.result()), taken) == (10, 10)
+        await world.put("q")
+        assert await worker.take("q") == []
+
+
+@in_loop
+async def test_a_call_that_has_lost_its_marks_says_so(caplog: pytest.LogCaptureFixture) -> None:
+    world = _World()
+    await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty"))
+    await (marks := CallMarks(world.jobs.site, ["q"])).put()
+    world.cluster.advance(2 * MARK_MS)
+    await marks.delete()
+    assert "may have released only some of its jobs" in caplog.text
+
+
+@in_loop
+async def test_the_marks_are_written_and_read_as_they_were() -> None:
+    world = _World()
+    client, stored = world.cluster.client(), json.loads(GOLDEN.read_text())
+    await world.gates.set(Gate("g", QueueSize("q", 1), "q", "empty", admit_late=True))
+    await world.gates.open("g")
+    await world.gates.shut("g")
+    await (stalled := CallMarks(world.jobs.site, ["q"])).put()
+    stalled.begun.add("q")
+    await stalled.stall()
+    await CallMarks(world.jobs.site, ["q"]).put()
+    async with world.steward():
+        await world.put("q")
+    kvs = (await client.get(b"coord/queue/q/left/@filling/", prefix=True)).kvs
+    written = [[re.sub("[0-9a-f]{20}", "SEQ", kv.key.decode()), kv.value.decode()] for kv in kvs]
+    assert written == stored["calls"]
+    assert decode(stored["state"].encode(), GateState) == GateState(True, 1, is_split=True)
+    key, value = stored["stage"]
+    assert key.encode() == PipelineKeys(KeyLayout()).filling("0" * 20, "load") + b"r"
+    await client.put(key, value)
+    assert await read_filling(client, KeyLayout(), "r") == Filling(is_busy=True)
