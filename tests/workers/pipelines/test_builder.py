@@ -17,7 +17,9 @@ from coord.workers import (
     ForEach,
     Gate,
     Kit,
+    LifecycleEvent,
     NoRetry,
+    Output,
     Pipeline,
     PipelineBuilder,
     RunDone,
@@ -81,6 +83,17 @@ def on_days(ctx: Context, weekdays: list[int]) -> None:
 def sensor(name: str) -> None:
     if name not in ran:
         raise Snooze(after=60)
+
+
+@app.job
+def latest_only(ctx: Context) -> None:
+    if ctx.run.cause == "backfill":
+        raise Skip
+
+
+@app.on_event("deadline.missed")
+def overdue(event: LifecycleEvent) -> None:
+    ran.append(f"late {event.name}")
 
 
 @dataclass
@@ -179,6 +192,40 @@ def test_a_chain_of_stages_is_mapped(kit: Kit, night: PipelineBuilder) -> None:
     tenfold = night.stage(times, "tenfold")(doubled.each_result(), 10)
     night.stage(total)(tenfold.results())
     assert run(kit, night)["total"] == [120]
+
+
+def test_a_function_is_a_reusable_group_of_stages(kit: Kit, night: PipelineBuilder) -> None:
+    def group(number: int) -> Output[int]:
+        doubled = night.stage(times, f"double_{number}")(number)
+        return night.stage(times, f"tenfold_{number}")(doubled.result(), 10)
+
+    night.stage(work, after=[group(number) for number in range(3)])("end")
+    found = run(kit, night)
+    assert [found[name] for name in ("tenfold_1", "tenfold_2", "work")] == [[20], [40], ["end"]]
+
+
+def test_only_the_latest_run_publishes(kit: Kit, night: PipelineBuilder) -> None:
+    night.stage(work, after=night.stage(latest_only)())("publish")
+    app.schedule("night", "0 1 * * *", night.build())
+    app.schedules.start_backfill("night", "2025-12-30")
+    kit.advance(hours=2)
+    assert ([each.state for each in app.schedules.runs("night")], ran) == (
+        ["done"] * 3,
+        ["publish"],
+    )
+
+
+def test_a_slow_run_is_reported_and_goes_on(kit: Kit, night: PipelineBuilder) -> None:
+    night.stage(work, gate=RunTime("30m"))("slow")
+    app.schedule("night", "0 1 * * *", night.build(), finish_by="10m")
+    kit.advance(hours=2)
+    assert ran == ["late night", "slow"]
+
+
+def test_a_sensor_gives_up_after_its_time(kit: Kit, night: PipelineBuilder) -> None:
+    waited = night.calls("sensor", [sensor.options(total_limit=timedelta(hours=1)).call("file")])
+    night.stage(work, after=waited)("load")
+    assert run(kit, night) == {"sensor": "failed", "work": "cancelled"}
 
 
 def test_branches_nest_and_join(kit: Kit, night: PipelineBuilder) -> None:

@@ -4,6 +4,7 @@ What was covered is taken from the jobs as they run, not from the history that t
 """
 
 import asyncio
+from collections import defaultdict
 from contextlib import suppress
 from datetime import timedelta
 from itertools import pairwise
@@ -15,6 +16,7 @@ from coord.simulation.jobs.combinations.record import Record
 from coord.workers.app.context import Context, NoRetry
 from coord.workers.errors import NotEnded
 from coord.workers.facade.app import App
+from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.gates.conditions import PipelineDone, RunDone
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
@@ -40,6 +42,8 @@ class Intervals:
         self._overlap = (
             luck.choice((Overlap.SKIP, Overlap.QUEUE)) if may_skip else Overlap.QUEUE_ALL
         )
+        self._is_billed = Random(f"{record.plan.seed}/bills").random() < 0.5
+        self._charges: defaultdict[int, set[str]] = defaultdict(set)
         self._is_broken = True
         self._started: dict[int, RunInfo] = {}
         self._loaded: list[RunInfo] = []
@@ -58,6 +62,13 @@ class Intervals:
             if self._is_broken and Random(f"{self._record.plan.seed}/{run.number}").random() < 0.3:
                 raise NoRetry("no file")
             self._loaded.append(run)
+
+        @app.job(name="bill")
+        async def bill(flow: AsyncFlow) -> None:
+            async def charge() -> None:
+                self._charges[flow.run.due_unix_ms].add(flow.key)
+
+            await flow.step(charge)
 
         @app.job(name="report")
         async def report(ctx: Context) -> None:
@@ -100,7 +111,10 @@ class Intervals:
             ("report", {"overlap": Overlap.ALLOW}),
         ):
             jobs = (JobTemplate(name, attempts_max=ATTEMPTS),)
-            pipeline = Pipeline(name, (Stage(name, jobs, gate=gate if name == "report" else None),))
+            stages = [Stage(name, jobs, gate=gate if name == "report" else None)]
+            if name == "load" and self._is_billed:
+                stages.append(Stage("bill", (JobTemplate("bill", attempts_max=ATTEMPTS),)))
+            pipeline = Pipeline(name, tuple(stages))
             await store.set(Schedule.of_pipeline(name, pipeline, rule, **settings))
 
     async def _meddle(self, store: ScheduleStore, began_unix_ms: int) -> None:
@@ -114,7 +128,7 @@ class Intervals:
             # Shortly before a due time, where it is in the way.
             await asyncio.sleep((-store.timer.now_unix_ms() - 100) % _EVERY_MS / 1000)
             with suppress(NotEnded):
-                await store.run("load", due=iso((began_unix_ms // _EVERY_MS - 5) * _EVERY_MS))
+                await store.run("load", due=iso(_past_due(began_unix_ms)))
                 counts["intervals: runs for a past due time"] += 1
 
     async def _is_repaired(self, store: ScheduleStore, until_unix_ms: int) -> bool:
@@ -144,9 +158,18 @@ class Intervals:
         for earlier, later in pairwise(regular):
             if earlier.due_unix_ms != later.previous_unix_ms:
                 raise Violation(f"the intervals do not join: {earlier!r} and {later!r}")
+        for due, keys in self._charges.items():
+            self._record.counts["intervals: charges"] += 1
+            # The user runs that one due time anew, also after it has succeeded.
+            if len(keys) > 1 and due != _past_due(began_unix_ms):
+                raise Violation(f"the interval up to {due} was charged {len(keys)} times")
         loaded = {
             (run.previous_unix_ms, run.due_unix_ms, run.params["region"]) for run in self._loaded
         }
         for run in runs[:-1]:  # the last may still be under way
             if (run.previous_unix_ms, run.due_unix_ms, run.params["region"]) not in loaded:
                 raise Violation(f"{run!r} has failed, and was never made up for")
+
+
+def _past_due(began_unix_ms: int) -> int:
+    return (began_unix_ms // _EVERY_MS - 5) * _EVERY_MS

@@ -73,6 +73,13 @@ def _failed_days_lose_their_parameters(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(repairs, "_failed_params", lambda *_: {})
 
 
+def _a_failed_day_is_charged_again(patch: pytest.MonkeyPatch) -> None:
+    async def has_none(*_: object) -> bool:
+        return False
+
+    patch.setattr(repairs, "has_journals", has_none)
+
+
 MISTAKES: list[tuple[Plant, int, str]] = [
     (_an_early_return_counts, 2, "the repaired night has"),
     (_a_stopped_function_loses_its_journal, 12, "was charged"),
@@ -82,6 +89,7 @@ MISTAKES: list[tuple[Plant, int, str]] = [
     (_a_backfill_makes_holes, 31, "a due time has had no run"),
     (_a_past_day_costs_tonight, 31, "a due time has had no run"),
     (_failed_days_lose_their_parameters, 1, "was never made up for"),
+    (_a_failed_day_is_charged_again, 1, "was charged"),
 ]
 
 
