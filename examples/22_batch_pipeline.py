@@ -57,6 +57,7 @@ BATCH = Pipeline(
         Stage("add", collect=Collect(("count",), template(add), "counts")),
         Stage("publish", for_each=ForEach("add", template(publish), "total"), gate=Signal("go")),
     ),
+    fail_fast=False,
 )
 
 

@@ -68,6 +68,7 @@ nightly = Pipeline(
             gate=RunTime("06:00"),
         ),
     ),
+    fail_fast=False,  # a bad file does not stop the others
 )
 
 
