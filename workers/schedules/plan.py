@@ -170,7 +170,7 @@ def after_edit(
     was, will_be = old is not None and not old.paused, new is not None and not new.paused
     state = _without_unwanted(state, new)
     if old and new and _changes_only_gaps(old, new, state, now_unix_ms):
-        return _join_intervals(state, old.rule, new.rule) if state.firings else state
+        return _join_intervals(state, old, new.rule)
     missed = state.missed
     if old is not None and new is not None and old.overlap is Overlap.QUEUE_ALL:
         if old.rule == new.rule and new.overlap is Overlap.QUEUE_ALL:
@@ -188,8 +188,7 @@ def after_edit(
     state = msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
     if old is None or new is None or old.rule == new.rule:
         return state
-    has_intervals = state.firings or state.owed or old.overlap is Overlap.QUEUE_ALL
-    return _join_intervals(state, old.rule, new.rule) if has_intervals else state
+    return _join_intervals(state, old, new.rule)
 
 
 def _changes_only_gaps(
@@ -240,9 +239,11 @@ def _owe_all(
     return Plan(_owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms)))
 
 
-def _join_intervals(state: ScheduleState, old: Rule, new: Rule) -> ScheduleState:
+def _join_intervals(state: ScheduleState, schedule: Schedule, new: Rule) -> ScheduleState:
     """Let the first interval of a new rule begin where the last one of the old rule ends."""
-    settled, coming = state.settled_unix_ms, state.coming
+    if not (state.firings or state.owed or schedule.overlap is Overlap.QUEUE_ALL):
+        return state  # the old rule has had no interval
+    old, settled, coming = schedule.rule, state.settled_unix_ms, state.coming
     end, first = previous_due(old, settled + 1), next_due(new, settled)
     if coming is not None and coming.due_unix_ms == next_due(old, settled):
         end = coming.previous_unix_ms  # the old rule was never due: that of the rule before it

@@ -144,6 +144,13 @@ def test_an_edit_before_the_first_run_leaves_no_time_uncovered(kit: Kit) -> None
     assert [(it.start, it.due) for it in app.schedules.intervals("s")] == covered
 
 
+def test_nor_does_a_skip_of_the_first_run(kit: Kit) -> None:
+    app.schedule("s", "@hourly", slow.call(1), overlap="queue_all")
+    app.schedules.skip("s")
+    kit.advance(hours=2, minutes=10)
+    assert [(start.hour, due.hour) for start, due in covered] == [(0, 2)]
+
+
 @pytest.mark.parametrize(("removes", "count", "hour"), [(True, 3, 2), (False, 2, 3)])
 def test_due_times_that_an_edit_drops_are_an_event(
     kit: Kit, removes: bool, count: int, hour: int
