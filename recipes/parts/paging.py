@@ -1,10 +1,66 @@
-"""Reads one page of a range."""
+"""Reads a range page by page, or one page of it."""
 
 from functools import partial
+from typing import Self
 
+from msgspec.structs import replace
+
+from coord.client import ops
 from coord.client.large_reads import fitting, options, read_async
 from coord.protocol.requests import Range, RangeReply, SortOrder
 from coord.recipes.parts.interfaces import KeyStore
+
+
+class Pages:
+    """The replies for a range, for `async for`; there is at least one, which may be empty.
+
+    Each page is read when it is asked for, and has fewer keys if their values are large.
+
+    Args:
+        client: the store.
+        start, end: the range; without `end`, `start` is a prefix.
+        limit: the number of keys in the first page.
+        most: each further page is twice as long, up to so many keys; by default, they do not grow.
+        keys_only: leave out the values.
+        sort_order, value_prefix, revision: as for `read_page`.
+    """
+
+    def __init__(
+        self,
+        client: KeyStore,
+        start: bytes,
+        end: bytes | None = None,
+        *,
+        limit: int,
+        most: int = 0,
+        keys_only: bool = False,
+        sort_order: SortOrder = SortOrder.NONE,
+        value_prefix: bytes = b"",
+        revision: int = 0,
+    ) -> None:
+        end = ops.prefix_end(start) if end is None else end
+        self._ask, self._most = partial(ask, client), max(most, limit)
+        self._next: Range | None = Range(
+            start, end, limit, revision, sort_order, keys_only=keys_only, value_prefix=value_prefix
+        )
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> RangeReply:
+        if (asked := self._next) is None:
+            raise StopAsyncIteration
+        reply, fit = await read_async(self._ask, fitting(asked))
+        if fit.limit < asked.limit:
+            self._most = fit.limit
+        rest = replace(fit, limit=min(2 * fit.limit, self._most))
+        if not reply.more:
+            self._next = None
+        elif fit.sort_order is SortOrder.DESCEND:
+            self._next = replace(rest, range_end=reply.kvs[-1].key)
+        else:
+            self._next = replace(rest, key=ops.key_after(reply.kvs[-1].key))
+        return reply
 
 
 async def read_page(

@@ -6,6 +6,7 @@ acted on is left alone, because its later records rest on it.
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.paging import Pages
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
 from coord.workers.jobs.durable import RECORDS, FlowKeys
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
@@ -55,10 +56,6 @@ def _is_kept_wait(record: Record) -> bool:
 
 
 async def _dead_children(term: Tenure, keys: FlowKeys) -> list[JobId]:
-    start, end, found = keys.children, ops.prefix_end(keys.children), list[JobId]()
-    while True:
-        page = await term.client.get(start, range_end=end, limit=PAGE_CHILDREN, value_prefix=_DEAD)
-        found += (JobId.parse(kv.key.rpartition(b"/")[2].decode()) for kv in page.kvs)
-        if not page.more:
-            return found
-        start = ops.key_after(page.kvs[-1].key)
+    pages = Pages(term.client, keys.children, limit=PAGE_CHILDREN, value_prefix=_DEAD)
+    keys_found = [kv.key async for page in pages for kv in page.kvs]
+    return [JobId.parse(key.rpartition(b"/")[2].decode()) for key in keys_found]

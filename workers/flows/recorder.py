@@ -21,7 +21,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import ask, read_page
+from coord.recipes.parts.paging import Pages, read_page
 from coord.recipes.parts.waits import pause_before_retry
 from coord.workers.errors import DuplicateJob, UnknownJob
 from coord.workers.flows.messages import (
@@ -548,13 +548,9 @@ class Recorder:
 
     async def _open_children(self, keys: FlowKeys) -> set[JobId]:
         jobs: set[JobId] = set()
-        start, end = keys.children, ops.prefix_end(keys.children)
-        while start:
-            read = ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True)
-            page = await ask(self._client, read)
+        async for page in Pages(self._client, keys.children, limit=PAGE_KEYS, keys_only=True):
             names = [kv.key.decode().rpartition("/") for kv in page.kvs]
             jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
-            start = ops.key_after(page.kvs[-1].key) if page.more else b""
         return jobs
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.paging import ask
+from coord.recipes.parts.paging import Pages
 from coord.workers.flows.records import Record, decode_record, encode_record
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.error_groups import ErrorGroup
@@ -54,16 +54,13 @@ def indexing(keys: FlowKeys, stored: bytes) -> TxnOp:
 
 async def suspended_jobs(site: Site, queue: str) -> AsyncIterator[dict[JobId, Record]]:
     """Yield the suspended jobs of a queue in pages, each with its suspension in short."""
-    start = prefix = site.places.queue(check_name("queue", queue)).suspended
-    while start:
-        read = ops.get(start, range_end=ops.prefix_end(prefix), limit=PAGE_JOBS)
-        page = await ask(site.client, read)
+    prefix = site.places.queue(check_name("queue", queue)).suspended
+    async for page in Pages(site.client, prefix, limit=PAGE_JOBS):
         yield {
             JobId(queue, kv.key.removeprefix(prefix).decode()): record
             for kv in page.kvs
             if (record := decode_record(kv.value))
         }
-        start = ops.key_after(page.kvs[-1].key) if page.more else b""
 
 
 async def suspended_groups(site: Site, queues: Iterable[str]) -> list[SuspendedGroup]:

@@ -14,7 +14,7 @@ from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
-from coord.recipes.parts.paging import ask
+from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
 from coord.workers.flows.suspensions import suspended_jobs
@@ -65,14 +65,10 @@ class _Waker:
         client, prefix = self._term.client, self._places.signals
         while True:
             with UntilCompacted():
-                start, end, revision = prefix, ops.prefix_end(prefix), 0
-                while start:
-                    page = await ask(
-                        client, ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True)
-                    )
+                revision = 0
+                async for page in Pages(client, prefix, limit=PAGE_KEYS, keys_only=True):
                     self._note_signals(page.kvs)
                     revision = revision or page.revision
-                    start = ops.key_after(page.kvs[-1].key) if page.more else b""
                 async with client.watch(
                     prefix, prefix=True, start_revision=revision + 1, no_delete=True
                 ) as watch:

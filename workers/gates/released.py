@@ -7,7 +7,7 @@ entry for each released job that is ready, and workers claim those like left job
 """
 
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 
 from attrs import frozen
@@ -17,6 +17,7 @@ from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
+from coord.recipes.parts.paging import Pages
 from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
@@ -164,14 +165,15 @@ async def _unblocked(
     """Yield the wanted jobs that are not behind a dead one, and the number of all others."""
     is_blocked = {"": False}
     for start, end in spans:
-        async for kvs in _pages(client, start, end, FIRST_PAGE_JOBS, revision):
-            jobs = ((kv, decode_job(kv.value) or Job("")) for kv in kvs)
+        pages = Pages(client, start, end, limit=FIRST_PAGE_JOBS, most=PAGE_JOBS, revision=revision)
+        async for page in pages:
+            jobs = ((kv, decode_job(kv.value) or Job("")) for kv in page.kvs)
             wanted = [job for kv, job in jobs if is_wanted(kv, job)]
             keys = set(map(order_limit, wanted)) - is_blocked.keys()
             blocked = await dead_heads(client, places, keys)
             is_blocked.update({key: key in blocked for key in keys})
             counted = [job for job in wanted if not is_blocked[order_limit(job)]]
-            yield counted, len(kvs) - len(counted)
+            yield counted, len(page.kvs) - len(counted)
 
 
 async def _has_any(pages: _Pages) -> bool:
@@ -202,8 +204,8 @@ async def _pass(term: Tenure, queue: str, access: Access) -> None:
     client, ready = term.client, term.places.queue(queue).ready
     spans, revision = await _spans(client, [ready], access.enqueued_before)
     for start, end in spans:
-        async for kvs in _pages(client, start, end, PAGE_JOBS):
-            await _write_entries(term, queue, access, kvs)
+        async for page in Pages(client, start, end, limit=PAGE_JOBS):
+            await _write_entries(term, queue, access, page.kvs)
     after = revision + 1
     async with client.watch(ready, prefix=True, start_revision=after, no_delete=True) as watch:
         while True:
@@ -241,16 +243,3 @@ async def _spans(
     reply = await client.txn(success=counting)
     counted = zip(spans, range_replies(reply), strict=True)
     return [span for span, each in counted if each.count], reply.revision
-
-
-async def _pages(
-    client: KeyStore, start: bytes, end: bytes, count: int, revision: int = 0
-) -> AsyncIterator[Sequence[KeyValue]]:
-    """Yield the keys of a range, `count` at first."""
-    while True:
-        read = ops.get(start, range_end=end, limit=count, revision=revision)
-        (page,) = range_replies(await client.txn(success=[read]))
-        yield page.kvs
-        if not page.more:
-            return
-        start, count = ops.key_after(page.kvs[-1].key), PAGE_JOBS

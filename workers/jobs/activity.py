@@ -24,6 +24,7 @@ from coord.protocol.requests import SortOrder
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.keys import KeyLayout
@@ -124,15 +125,12 @@ class ActivityLog:
     async def newest(self) -> AsyncIterator[tuple[str, Activity]]:
         """Yield all records with their ids, newest first."""
         prefix = self._places.activity
-        end, limit, has_more = ops.prefix_end(prefix), 64, True
-        while has_more:
-            reply = await self._client.get(
-                prefix, range_end=end, limit=limit, sort_order=SortOrder.DESCEND
-            )
-            for kv in reply.kvs:
+        pages = Pages(
+            self._client, prefix, limit=64, most=PAGE_RECORDS, sort_order=SortOrder.DESCEND
+        )
+        async for page in pages:
+            for kv in page.kvs:
                 yield kv.key.removeprefix(prefix).decode(), _decoded(kv.value)
-                end = kv.key
-            has_more, limit = reply.more, PAGE_RECORDS
 
     async def _write(self, record: Activity, source: Source) -> None:
         async def write() -> None:

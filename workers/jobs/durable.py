@@ -360,3 +360,12 @@ def decode_awaited(value: bytes) -> list[list[JobId]]:
         return [[JobId.parse(job) for job in each] for each in lists]
     except (*UNREADABLE, CoordError):
         return []
+
+
+def suspension_in(record: bytes) -> tuple[str, str]:
+    """Return the line and the note of a stored suspension, for code below `flows.records`."""
+    try:
+        fields = dict(enumerate(msgspec.msgpack.decode(record, type=list)))
+    except UNREADABLE:
+        return "", "its record is unreadable"
+    return str(fields.get(5, "")), str(fields.get(13, ""))

@@ -16,6 +16,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 
@@ -104,13 +105,8 @@ async def read_fired(
 ) -> list[Fired]:
     """Return the stored firings of a schedule whose numbers are above `after`, oldest first."""
     prefix, start = places.firings(schedule), places.firing(schedule, max(after, 0) + 1)
-    found: list[Fired] = []
-    while True:
-        reply = await client.get(start, range_end=ops.prefix_end(prefix), limit=PAGE_RUNS)
-        found += (fired for kv in reply.kvs if (fired := decode_fired(prefix, kv)))
-        if not reply.more:
-            return found
-        start = ops.key_after(reply.kvs[-1].key)
+    pages = Pages(client, start, ops.prefix_end(prefix), limit=PAGE_RUNS)
+    return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
 
 
 def last_runs(firings: Iterable[Fired]) -> dict[int, Fired]:

@@ -59,8 +59,9 @@ async def first_jobs(
         left = limit - len(jobs)
         if not left:
             break
+        listed = {each.id for each in jobs}  # which may have changed their state since
         async for each, _ in _scan(site, queue, looked_for, "", left):
-            if wanted(each):
+            if each.id not in listed and wanted(each):
                 found[each.state].append(each)
                 if len(found[each.state]) == left:
                     looked_for.discard(each.state)

@@ -183,7 +183,7 @@ class Receipts:
     async def _read(self) -> dict[int, KeyValue]:
         found, _ = await read_all(self.site.client, self.scope, prefix=True)
         if not all(key.startswith(self.prefix) for key in found):
-            raise IdempotencyKeyReused("this Idempotency-Key was used with another body")
+            raise IdempotencyKeyReused("this idempotency key was used for another request")
         start = len(self.prefix) + 1
         return {int(key[start:].partition(b"/")[0]): kv for key, kv in found.items()}
 

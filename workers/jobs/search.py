@@ -1,7 +1,8 @@
 """Searches the jobs of several queues, with a bounded amount of work per call.
 
 After SCANNED_MAX jobs, the search returns with the position to continue from. A page without
-results may therefore be followed by others.
+results may therefore be followed by others. One call reads at one revision, so a job that changes
+its state meanwhile is found exactly once.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Set
@@ -9,7 +10,8 @@ from collections.abc import AsyncIterator, Callable, Iterable, Set
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import SortOrder
-from coord.recipes.parts.paging import read_page
+from coord.recipes.parts.interfaces import UntilCompacted
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.job import ending_prefix
 from coord.workers.jobs.listing import Page, found_at, place_of
 from coord.workers.jobs.lookup import JobStatus
@@ -53,7 +55,22 @@ async def search(
     Raises:
         Misuse: `after` is not from a page, or the name of a queue is invalid.
     """
-    begin = _parse_cursor(after)
+    begin, queues = _parse_cursor(after), list(queues)
+    while True:
+        with UntilCompacted():
+            revision = (await site.client.txn()).revision
+            return await _search_at(site, revision, queues, states, wanted, limit, begin)
+
+
+async def _search_at(
+    site: Site,
+    revision: int,
+    queues: Iterable[str],
+    states: Set[State],
+    wanted: Callable[[JobStatus], bool],
+    limit: int,
+    begin: tuple[str, int, str],
+) -> Page:
     jobs: list[JobStatus] = []
     scanned = 0
     for queue in queues:
@@ -62,7 +79,7 @@ async def search(
                 continue
             start = begin[2] if (queue, number) == begin[:2] else ""
             value_prefix = ending_prefix(states & place)
-            async for found, at in _scan_place(site, queue, place, start, value_prefix):
+            async for found, at in _scan_place(site, queue, place, start, value_prefix, revision):
                 scanned += 1
                 if found.state in states and wanted(found):
                     jobs.append(found)
@@ -72,26 +89,27 @@ async def search(
 
 
 async def _scan_place(
-    site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes
+    site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes, revision: int
 ) -> AsyncIterator[tuple[JobStatus, str]]:
     """Yield the jobs of one place, each with the position to continue after it."""
     prefix = place_of(site, queue, next(iter(states)))
-    first, end = prefix, ops.prefix_end(prefix)
-    newest_first = states <= ENDED
-    order = SortOrder.DESCEND if newest_first else SortOrder.NONE
-    limit, last, more = READ_AT_ONCE, prefix + after.encode() if after else b"", True
-    while more:
-        if last and newest_first:
-            end = last
-        elif last:
-            first = last + b"\0"
-        reply, limit = await read_page(site.client, first, end, limit, order, value_prefix)
-        for kv in reply.kvs:
-            found = found_at(queue, states, prefix, kv)
-            if found is not None:
+    first, end, order = prefix, ops.prefix_end(prefix), SortOrder.NONE
+    if states <= ENDED:
+        end, order = prefix + after.encode() if after else end, SortOrder.DESCEND
+    elif after:
+        first = ops.key_after(prefix + after.encode())
+    async for page in Pages(
+        site.client,
+        first,
+        end,
+        limit=READ_AT_ONCE,
+        sort_order=order,
+        value_prefix=value_prefix,
+        revision=revision,
+    ):
+        for kv in page.kvs:
+            if (found := found_at(queue, states, prefix, kv)) is not None:
                 yield found, kv.key.removeprefix(prefix).decode()
-        more = reply.more
-        last = reply.kvs[-1].key if reply.kvs else last
 
 
 def _parse_cursor(after: str) -> tuple[str, int, str]:

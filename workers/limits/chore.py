@@ -26,6 +26,7 @@ from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, ForEach, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
+from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.bulk_transitions import ROWS_MAX, admit_many, can_admit_many
@@ -483,9 +484,7 @@ async def park_ready(term: Tenure, queue: str) -> None:
     at = term.places.queue(queue)
     if not (await term.client.get(at.limit)).kvs:
         return
-    start, end = at.ready, ops.prefix_end(at.ready)
-    while True:
-        page = await term.client.get(start, range_end=end, limit=PAGE_JOBS)
+    async for page in Pages(term.client, at.ready, limit=PAGE_JOBS):
         moves: list[Move] = []
         for kv in page.kvs:
             job = decode_job(kv.value)
@@ -493,9 +492,6 @@ async def park_ready(term: Tenure, queue: str) -> None:
                 job_id = JobId(queue, kv.key.removeprefix(at.ready).decode())
                 moves.append(park(term.places, job_id, kv, job))
         await make_moves(term, moves)
-        if not page.more:
-            return
-        start = page.kvs[-1].key + b"\0"
 
 
 class WorkQueue:

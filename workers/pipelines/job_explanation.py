@@ -8,12 +8,14 @@ from contextlib import suppress
 
 import msgspec
 
+from coord.recipes.parts.interfaces import only
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline
 from coord.workers.gates.conditions import time_text
 from coord.workers.gates.released import read_release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.durable import FlowKeys, suspension_in
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import first_in_line, line_key, order_limit, width_of
@@ -35,7 +37,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     """One thing a job waits for.
 
     Attributes:
-        what: "time", "order", "limit", "pause", "gate", "worker", "spawn", "end".
+        what: "time", "order", "limit", "pause", "gate", "worker", "spawn", "fix", "end".
         words: the reason as text.
         value: its current value.
         target: the value that it has to reach.
@@ -80,7 +82,7 @@ async def explain_job(store: PipelineStore, job_id: JobId) -> JobExplanation:
     found = await find(store.site, job_id)
     if found is None:
         raise UnknownJob(job_id)
-    reasons = [reason async for reason in _reasons(store, found)]
+    reasons = [reason async for reason in reasons_of(store, found)]
     known = found.job or found.ending
     family = stage_of(known.group) if known is not None else None
     if family is None:
@@ -91,8 +93,8 @@ async def explain_job(store: PipelineStore, job_id: JobId) -> JobExplanation:
     return JobExplanation(str(job_id), found.state.value, tuple(reasons), family[1], pipeline)
 
 
-async def _reasons(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason]:
-    now_unix_ms = store.site.timer.now_unix_ms()
+async def reasons_of(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason]:
+    """Yield what a job waits for. Commands, pages and the errors of timeouts all show these."""
     if found.state in ENDED:
         cause = found.ending.cause if found.ending is not None else ""
         yield Reason("end", f"it has ended{f': {cause}' if cause else ''}")
@@ -105,11 +107,7 @@ async def _reasons(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reas
         if await is_pending(store.site.client, store.site.places, found.id, found.job):
             yield Reason("spawn", "it waits for the steward to apply the policy of its unique key")
             return
-        due = found.job.due_unix_ms
-        words = f"it waits for {time_text(due)}, now {time_text(now_unix_ms)}"
-        if due == UNIX_MS_MAX:
-            words = "it waits for a signal or for other jobs, without a time limit"
-        yield Reason("time", words, now_unix_ms, due)
+        yield await _suspension(store.site, found.id, found.job) or _time(store.site, found.job)
     client, places, left = store.site.client, store.site.places, None
     if found.state is State.PARKED and found.job is not None:
         left = await left_as(client, places, found.id, found.job)
@@ -121,6 +119,26 @@ async def _reasons(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reas
             yield Reason("worker", unrun)
         elif left is not None:
             yield Reason("worker", "it waits for room at a worker that can run it")
+
+
+async def _suspension(site: Site, job_id: JobId, job: Job) -> Reason | None:
+    if job.is_durable:
+        with if_permitted():
+            if kv := only(await site.client.get(FlowKeys(site.places, job_id).suspension)):
+                line, note = suspension_in(kv.value)
+                return Reason("fix", f"it is suspended until a fix or a decision: {note or line}")
+    return None
+
+
+def _time(site: Site, job: Job) -> Reason:
+    now_unix_ms, due = site.timer.now_unix_ms(), job.due_unix_ms
+    until = f"{time_text(due)}, now {time_text(now_unix_ms)}"
+    signals = f"the signal {' or '.join(job.signals)}" if job.signals else ""
+    if due == UNIX_MS_MAX:
+        words = f"{signals or 'a signal or for other jobs'}, without a time limit"
+    else:
+        words = f"{signals}, or else for {until}" if signals else until
+    return Reason("time", f"it waits for {words}", now_unix_ms, due)
 
 
 async def _obstacles(store: PipelineStore, found: JobStatus, *, is_left: bool) -> list[Reason]:

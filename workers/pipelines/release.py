@@ -16,6 +16,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.job import JobOutcome, is_json
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.run_info import RunInfo, run_headers
@@ -92,19 +93,13 @@ class StagePages:
     async def _kept(self, page: str, low: str, high: str) -> AsyncIterator[tuple[str, Calls]]:
         prefix = self.places.pages(self.pipeline, self.stage.name)
         start = prefix + (page.encode() + b"\0" if page >= low else low.encode())
-        while True:
-            reply = await self.client.get(
-                start, range_end=prefix + high.encode(), limit=PAGES_AT_ONCE
-            )
+        async for reply in Pages(self.client, start, prefix + high.encode(), limit=PAGES_AT_ONCE):
             for kv in reply.kvs:
                 value = kv.value
                 if value.startswith(KEYED_PAGES):
                     keyed = only(await self.client.get(prefix + value))
                     value = b"" if keyed is None else keyed.value
                 yield kv.key.removeprefix(prefix).decode(), decode_calls(value)
-            if not reply.more:
-                return
-            start = reply.kvs[-1].key + b"\0"
 
     async def _each(self, each: ForEach, page: str) -> AsyncIterator[tuple[str, PageCalls]]:
         after = page.removeprefix("e") if page.startswith("e") else ""

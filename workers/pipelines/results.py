@@ -11,7 +11,7 @@ import msgspec
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import read_page
+from coord.recipes.parts.paging import Pages
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.failures import decode_failure
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
@@ -78,15 +78,11 @@ async def endings(
     limit, wanted = PAGE_ENDINGS, b""
     if state is not None:
         limit, wanted = PAGE_FAILURES, encode_ending(JobOutcome(state, "")).partition(b",")[0]
-    while True:
-        reply, limit = await read_page(client, start, end, limit, value_prefix=wanted)
+    async for reply in Pages(client, start, end, limit=limit, value_prefix=wanted):
         for kv in reply.kvs:
             ending = decode_ending(kv.value)
             if ending is not None and state in (None, ending.state):
                 yield _job_of(kv, prefix), ending
-        if not reply.more:
-            return
-        start = reply.kvs[-1].key + b"\0"
 
 
 async def results(

@@ -19,6 +19,7 @@ from coord.protocol.requests import Put, SortOrder
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
+from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import stored_params
@@ -169,17 +170,13 @@ class PipelineStore:
             start, end = (start, key) if newest_first else (key + b"~", end)
         order = SortOrder.DESCEND if newest_first else SortOrder.NONE
         found: list[tuple[str, Run]] = []
-        while len(found) < limit:
-            reply = await self.site.client.get(start, range_end=end, limit=limit, sort_order=order)
+        pages = Pages(self.site.client, start, end, limit=limit, sort_order=order)
+        while len(found) < limit and (reply := await anext(pages, None)):
             for kv in reply.kvs:
                 name = kv.key.removeprefix(prefix).decode(errors="replace")
                 run = decode_run(kv.value) if "/" not in name else None
                 if run is not None:
                     found.append((name, run))
-            if not reply.more:
-                break
-            key = reply.kvs[-1].key
-            start, end = (start, key) if newest_first else (ops.key_after(key), end)
         return found[:limit]
 
     async def wait(

@@ -8,7 +8,7 @@ from attrs import define, field
 
 from coord.client import ops
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.paging import read_page
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.site import Site
 from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts
 
@@ -54,20 +54,14 @@ class StatisticsReader:
             places, now_unix_ms = self._site.places, self._site.timer.now_unix_ms()
             first = now_unix_ms - KEPT_MS
             start = places.statistics_at(max(first, self._closed_unix_ms))
-            end, limit, fresh = (
-                ops.prefix_end(places.statistics),
-                _PAGE_REPORTS,
-                dict[int, Period](),
-            )
-            while start:
-                reply, limit = await read_page(self._site.client, start, end, limit)
+            end, fresh = ops.prefix_end(places.statistics), dict[int, Period]()
+            async for reply in Pages(self._site.client, start, end, limit=_PAGE_REPORTS):
                 for kv in reply.kvs:
                     try:
                         report = msgspec.json.decode(kv.value, type=PeriodCounts)
                     except UNREADABLE:
                         continue
                     fresh.setdefault(report.unix_ms, Period()).add(report)
-                start = reply.kvs[-1].key + b"\0" if reply.more else b""
             self._closed_unix_ms = now_unix_ms - _OPEN_MS - PERIOD_MS
             self._periods = {
                 at: each for at, each in sorted((self._periods | fresh).items()) if at >= first

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.enqueue import limited, try_enqueue
 from coord.workers.jobs.errors import DuplicateJob
@@ -65,10 +66,8 @@ class SpawnChore:
 
 async def _sweep(term: Tenure, site: Site) -> set[bool]:
     """Handle the first spawns of each key; return for each whether that has succeeded."""
-    start, end = term.places.spawns, ops.prefix_end(term.places.spawns)
     outcomes: set[bool] = set()
-    while True:
-        page = await term.client.get(start, range_end=end, limit=PAGE_ENTRIES)
+    async for page in Pages(term.client, term.places.spawns, limit=PAGE_ENTRIES):
         by_key: dict[str, list[_Pending]] = {}
         for pending in await _read(term, page.kvs):
             by_key.setdefault(pending.new.job.unique, []).append(pending)
@@ -78,9 +77,7 @@ async def _sweep(term: Tenure, site: Site) -> set[bool]:
             if isinstance(outcome, BaseException):
                 raise outcome
             outcomes.add(outcome)
-        if not page.more:
-            return outcomes
-        start = ops.key_after(page.kvs[-1].key)
+    return outcomes
 
 
 async def _read(term: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.client.ops import prefix_end
-from coord.recipes.parts.paging import read_page
+from coord.recipes.parts.paging import Pages
 from coord.workers.codecs.chain import RESULT, Codecs
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.encoded import ENCODED, SEAL, START, codecs_text, is_encoded
@@ -51,15 +50,12 @@ async def codecs(store: JobStore, form: Format, unsealed: bool = False) -> None:
         _print(form, ("where", "name", "function", "jobs"), await _unsealed(store))
         return
     space, counts = store.places.space, Counter[tuple[str, str]]()
-    start, limit = space, PAGE_KEYS
-    while start:
-        page, limit = await read_page(store.client, start, prefix_end(space), limit)
+    async for page in Pages(store.client, space, limit=PAGE_KEYS):
         for kv in (kv for kv in page.kvs if START.encode() in kv.value):
             parts = kv.key.removeprefix(space).decode(errors="replace").split("/")
             where = " ".join(parts[2:3] if parts[0] == "queue" else parts[:1])
             found = ENCODED.finditer(kv.value.decode("latin-1"))
             counts.update({(name, where) for each in found for name in each[1].split()})
-        start = page.kvs[-1].key + b"\0" if page.more else b""
     rows = [(name, codecs_text(name), where, counts[name, where]) for name, where in sorted(counts)]
     _print(form, ("codec", "meaning", "where", "records"), rows)
 

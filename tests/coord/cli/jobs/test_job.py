@@ -155,7 +155,7 @@ def test_everything_known_of_a_job_is_shown_and_why_it_waits(coord_command: Any)
         "tags      x",
     ):
         assert line in shown
-    assert "waits for its queue to open: pause deploy" in shown
+    assert "is closed by pause: deploy" in shown
     asyncio.run(store.resume("mail"))
     assert "waits for a worker" in coord_command("job", "show", str(job_id)).stdout
     as_json = json.loads(coord_command("job", "show", str(job_id), "-w", "json").stdout)
@@ -166,7 +166,7 @@ def test_everything_known_of_a_job_is_shown_and_why_it_waits(coord_command: Any)
 def test_a_job_says_which_time_or_limit_it_waits_for(coord_command: Any) -> None:
     later = submitted(coord_command, "send", "--at", "2030-01-02T03:04:05+00:00")
     parked = submitted(coord_command, "send", "--limit", "tenant.a")
-    assert "waits for its start time, 2030" in coord_command("job", "show", str(later)).stdout
+    assert "waits for 2030" in coord_command("job", "show", str(later)).stdout
     assert "limits: tenant.a" in coord_command("job", "show", str(parked)).stdout
     listed = coord_command("job", "list").stdout.splitlines()
     assert [line.split()[1] for line in listed] == ["parked", "later"]
