@@ -146,7 +146,7 @@ class _Play:
 
     async def signal(self) -> None:
         with suppress(PipelineEnded):
-            await self.world.store.signal(self.made, "go")
+            await self.world.store.signal(self.made, "go", allow_unknown=True)
 
     async def retry(self) -> None:
         with suppress(PipelineRuns, NothingToRetry):

@@ -118,7 +118,7 @@ async def test_a_start_whose_answer_was_lost_is_repeated_by_its_key() -> None:
 async def test_listed_they_come_by_page_and_by_whether_they_live() -> None:
     world = PipelineWorld()
     made = [await world.store.start(ONE) for _ in range(5)]
-    await world.store.signal(made[1], "go")
+    await world.store.signal(made[1], "go", allow_unknown=True)
     await world.store.cancel(made[0])
     assert [name for name, _ in await world.store.list(limit=2)] == made[:2]
     assert [name for name, _ in await world.store.list(after=made[1])] == made[2:]
@@ -214,7 +214,7 @@ async def test_what_cannot_be_done_now_is_refused_and_changes_nothing() -> None:
             await doing
     async with world.steward():
         await world.work(made)
-    for doing in (store.cancel(made), store.signal(made, "go")):
+    for doing in (store.cancel(made), store.signal(made, "go", allow_unknown=True)):
         with pytest.raises(PipelineEnded):
             await doing
     with pytest.raises(NothingToRetry):

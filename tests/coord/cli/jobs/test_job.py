@@ -167,7 +167,7 @@ def test_a_job_says_which_time_or_limit_it_waits_for(coord_command: Any) -> None
     later = submitted(coord_command, "send", "--at", "2030-01-02T03:04:05+00:00")
     parked = submitted(coord_command, "send", "--limit", "tenant.a")
     assert "waits for 2030" in coord_command("job", "show", str(later)).stdout
-    assert "limits: tenant.a" in coord_command("job", "show", str(parked)).stdout
+    assert "limit tenant.a" in coord_command("job", "show", str(parked)).stdout
     listed = coord_command("job", "list").stdout.splitlines()
     assert [line.split()[1] for line in listed] == ["parked", "later"]
     assert "behind tenant.a" in listed[0]
