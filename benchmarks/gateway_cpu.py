@@ -35,7 +35,13 @@ def main(rounds: int, reads: int, base_port: int) -> None:
         click.echo(f"skipped: this machine has no {lacks}", err=True)
         return
     load = Workload(
-        name="get", op="get", clients=1, coord_total=reads, etcd_total=reads, rate_floor=None
+        name="get",
+        op="get",
+        clients=1,
+        coord_total=reads,
+        etcd_total=reads,
+        rate_floor=None,
+        etcd_keys=100,  # they are written in each run, which counts too
     )
     runs: dict[str, list[float]] = {"etcd": [], "gateways": [], "members": []}
     with tempfile.TemporaryDirectory(prefix="coord-bench-") as folder:

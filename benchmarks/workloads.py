@@ -25,6 +25,8 @@ class Workload:
     """Whether coord's p99 must also be the lower one."""
     writes: int = 0
     """Writes in flight beside watchers."""
+    etcd_keys: int = 10_000
+    """Keys that `etcdload` writes before it reads them."""
     leader_told: tuple[bool, ...] = (True, False)
     """What is tried for etcd: the leader's address alone, which no client knows by itself and
     which is wrong after the next election; or every member's, as coord's client is always given."""
@@ -131,7 +133,7 @@ def run_etcd(
             *(load, "-op", workload.op, "-endpoints", endpoints),
             *("-clients", str(workload.clients), "-conns", str(setting.conns)),
             *("-total", str(_shorten(workload.etcd_total, share, workload))),
-            *("-first", str(first), *writes),
+            *("-first", str(first), "-keys", str(workload.etcd_keys), *writes),
         ]
     )
 
