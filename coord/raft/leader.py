@@ -292,6 +292,12 @@ class Leader(Behaviour):
         if self._replication.followers[message.sender].is_spared:
             self._answer((message.sender, message.context), 0)  # it would never apply that index
             return
+        # The sender was in this term after its reads arrived, so the question is its confirmation.
+        state = self._state
+        is_confirmed = quorum.has_quorum(state.members.current, (state.node, message.sender))
+        if is_confirmed and state.log.commit >= self._first_own_index:
+            self._answer((message.sender, message.context), state.log.commit)
+            return
         self._reads.add(message.sender, message.context)
         self._advance_reads()
 

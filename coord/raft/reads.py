@@ -5,7 +5,8 @@ one, because the current answer may be older than the read. One request serves a
 
 The leader confirms its leadership with a round of heartbeats that a quorum must answer. Replies
 name the term and the round, so none can be used twice. A follower sends a ReadIndex message with a
-unique number that is never reused, not even after a restart.
+unique number that is never reused, not even after a restart. That message confirms the leader too,
+so no round is needed where the two of them are a quorum, as among three voters.
 """
 
 from coord.raft.messages import Membership, ReadIndex

@@ -117,12 +117,43 @@ def test_reads_fail_after_an_election_timeout_without_an_answer() -> None:
 
 
 def test_a_peers_question_is_answered_to_the_peer_under_its_context() -> None:
-    lone = settled()
-    lone.receive(ReadIndex, 99, sender=3)
+    lone = settled((1, 2, 3, 4, 5))
+    assert rounds(lone.receive(ReadIndex, 99, sender=3).messages) == [1, 1, 1, 1]
     lone.receive(ReadIndex, 99, sender=3)  # repeated: still one question
+    assert lone.receive(HeartbeatReply, 1, sender=3).messages == ()
     effects = lone.receive(HeartbeatReply, 1)
     replies = [m for m in effects.messages if isinstance(m, ReadIndexReply)]
     assert replies == [ReadIndexReply(CLUSTER, 3, 1, 1, 99, 1)]
+
+
+def test_a_voter_that_makes_a_quorum_with_the_leader_is_answered_without_a_round() -> None:
+    lone = settled()
+    assert lone.receive(ReadIndex, 99, sender=3).messages == (
+        ReadIndexReply(CLUSTER, 3, 1, 1, 99, 1),
+    )
+
+
+def test_the_question_of_a_learner_confirms_nothing() -> None:
+    lone = LoneCore((1, 2, 3), learners=(4,))
+    lone.lead()
+    lone.write()
+    lone.receive(AppendReply, 0, 1)
+    assert {type(m) for m in lone.receive(ReadIndex, 5, sender=4).messages} == {Heartbeat}
+
+
+def test_a_new_leader_answers_no_voter_before_an_own_entry_is_committed() -> None:
+    lone = LoneCore(log=[1], term=1)
+    lone.lead()
+    assert lone.receive(ReadIndex, 5, sender=3).messages == ()
+
+
+def test_a_question_of_an_older_term_confirms_nothing() -> None:
+    lone = LoneCore(term=1)
+    lone.lead()
+    lone.write()
+    lone.receive(AppendReply, 0, 1)
+    assert lone.receive(ReadIndex, 5, sender=3, term=1).messages == ()
+    assert len(lone.receive(ReadIndex, 5, sender=3).messages) == 1
 
 
 def test_a_stranger_is_told_nothing() -> None:
