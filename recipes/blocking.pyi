@@ -3,7 +3,8 @@
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from os import PathLike
-from typing import Self, TypeVar
+from pathlib import Path
+from typing import Any, Self, TypeVar
 
 from coord.aliases import Duration
 from coord.client.blocking import Client, Session
@@ -102,9 +103,17 @@ class Build:
     def key(self) -> bytes: ...
     def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""
-    def result(self, *, into: str | PathLike[str] | None = ...) -> Built | None:
+    def result(
+        self, *, into: str | PathLike[str] | None = ..., load: Callable[[Path], Any] | None = ...
+    ) -> Built | None:
         """Return the newest version, if one is published. Arguments and errors as for `wait`."""
-    def wait(self, *, after: int = ..., into: str | PathLike[str] | None = ...) -> Built:
+    def wait(
+        self,
+        *,
+        after: int = ...,
+        into: str | PathLike[str] | None = ...,
+        load: Callable[[Path], Any] | None = ...,
+    ) -> Built:
         """Wait for a result without taking part."""
     def take_part(
         self,
@@ -114,6 +123,7 @@ class Build:
         *,
         after: int = ...,
         into: str | PathLike[str] | None = ...,
+        load: Callable[[Path], Any] | None = ...,
     ) -> Built:
         """Return the result: computed here if this session is elected, else received."""
 

@@ -23,7 +23,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar, cast
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.client.client import Client
@@ -42,6 +42,7 @@ from coord.recipes.parts.build_results import BuildResults, decode_blob, encode_
 from coord.recipes.parts.hold import task_lock
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.threads import calls_in_thread, in_thread, is_async
+from coord.recipes.parts.turns import Turn
 from coord.recipes.parts.waits import pause_before_retry, through_outages, while_kept
 
 T = TypeVar("T")
@@ -67,12 +68,14 @@ class Built:
         revision: the revision of its publication. Pass it as `after` for the next version.
         version: 1 for the first result of the build, 2 for the next, and so on.
         path: the file or folder with the result, if it was asked for with `into`.
+        loaded: what `load` has returned, if it was given.
     """
 
     value: bytes = field(repr=_shown)
     revision: int
     version: int = 1
     path: Path | None = None
+    loaded: Any = field(default=None, repr=False, eq=False)
 
 
 @frozen
@@ -127,12 +130,23 @@ class Build:
         found = only(await self._client.get(self.key))
         return 0 if found is None else found.mod_revision
 
-    async def result(self, *, into: str | PathLike[str] | None = None) -> Built | None:
+    @calls_in_thread
+    async def result(
+        self, *, into: str | PathLike[str] | None = None, load: Callable[[Path], Any] | None = None
+    ) -> Built | None:
         """Return the newest version, if one is published. Arguments and errors as for `wait`."""
+        _check_load(into, load)
         found, _ = await self._newest()
-        return None if found is None else await self._fetch(found, into)
+        return None if found is None else await self._receive(found, into, load, self._newest)
 
-    async def wait(self, *, after: int = 0, into: str | PathLike[str] | None = None) -> Built:
+    @calls_in_thread
+    async def wait(
+        self,
+        *,
+        after: int = 0,
+        into: str | PathLike[str] | None = None,
+        load: Callable[[Path], Any] | None = None,
+    ) -> Built:
         """Wait for a result without taking part.
 
         Args:
@@ -140,15 +154,20 @@ class Build:
             into: write the result to this file or folder instead of returning it, in constant
                 memory. It is replaced as a whole and at once, after the result has been checked,
                 and keeps its mode. If it has this result already, nothing is fetched.
+            load: a plain function that opens `into`; its result is `built.loaded`. It runs on a
+                thread of its own, and no follower of this machine replaces `into` meanwhile.
 
         Raises:
             Undecodable: a large result is damaged or has been deleted.
             StorageUnavailable: the blob store cannot be used now.
-            Misuse: the result is large, and this build has no blob store.
+            Misuse: the result is large, and this build has no blob store; or `load` is given
+                without `into`, or is an `async def`.
             OSError: `into` cannot be written.
+            Exception: any error of `load`; `into` has the new version then.
         """
         ops.natural(after=after)
-        return await self._fetch(await self._published(after), into)
+        _check_load(into, load)
+        return await self._receive(await self._published(after), into, load, self._newest)
 
     @calls_in_thread
     async def take_part(
@@ -159,6 +178,7 @@ class Build:
         *,
         after: int = 0,
         into: str | PathLike[str] | None = None,
+        load: Callable[[Path], Any] | None = None,
     ) -> Built:
         """Return the result: computed here if this session is elected, else received.
 
@@ -173,6 +193,7 @@ class Build:
             name: shown to others as the one who computes.
             after: compute a new version unless one was published after this revision.
             into: see `wait`, also for more errors.
+            load: see `wait`.
 
         Raises:
             SessionLost: the session ended first.
@@ -181,15 +202,17 @@ class Build:
             Exception: any error of `compute`; the next in line then tries.
         """
         ops.natural(after=after)
+        _check_load(into, load)
         if session is None:
             async with cast("Client", self._client).session(patient=True) as own:
-                return await self.take_part(own, compute, name, after=after, into=into)
+                return await self.take_part(own, compute, name, after=after, into=into, load=load)
         tokens: list[int] = []
         leading = partial(self._lead, session, compute, name, after, tokens)
         found = await while_kept(session, self._race(after, leading))
         if tokens:
             await self._tidy(tokens[-1])
-        return await self._fetch(found, into)
+        newest = partial(through_outages, session, self._newest)
+        return await self._receive(found, into, load, newest)
 
     # --- leading ---
 
@@ -344,17 +367,33 @@ class Build:
                     if event.kind is EventKind.PUT:
                         return event.kv
 
-    async def _fetch(self, found: _Publication, into: str | PathLike[str] | None) -> Built:
+    async def _receive(
+        self,
+        found: _Publication,
+        into: str | PathLike[str] | None,
+        load: Callable[[Path], Any] | None,
+        read_newest: Callable[[], Awaitable[tuple[_Publication | None, int]]],
+    ) -> Built:
+        if into is None:
+            return await self._fetch(found, None)
+        path = Path(into)
+        async with Turn(path) as turn:
+            # Another follower may have put a later version there, which must not be undone.
+            newest, _ = await read_newest()
+            built = await self._fetch(newest or found, turn)
+            loaded = None if load is None else await outlasting(in_thread(partial(load, path)))
+        return evolve(built, path=path, loaded=loaded)
+
+    async def _fetch(self, found: _Publication, turn: Turn | None) -> Built:
         """Return a version, or a newer one if its blob is deleted because of that one."""
-        path = None if into is None else Path(into)
         while True:
             kv, blob = found.kv, found.blob
             try:
-                if path is not None:
+                if turn is not None:
                     await _transfer(
-                        partial(self._results.save, blob or kv.value, found.is_folder, path)
+                        partial(self._results.save, blob or kv.value, found.is_folder, turn)
                     )
-                    return Built(b"", kv.mod_revision, kv.version, path)
+                    return Built(b"", kv.mod_revision, kv.version)
                 if blob is None:
                     return Built(kv.value, kv.mod_revision, kv.version)
                 value = await asyncio.to_thread(self._results.read, blob)
@@ -364,6 +403,11 @@ class Build:
                 if newer is None or newer.kv.mod_revision == kv.mod_revision:
                     raise
                 found = newer
+
+
+def _check_load(into: object, load: Callable[[Path], Any] | None) -> None:
+    if load is not None and (into is None or is_async(load)):
+        raise Misuse("load must be a plain function, and needs into", ErrorCode.INVALID_OPTION)
 
 
 def _checked_result(made: object) -> bytes | Path:

@@ -7,10 +7,8 @@ tell which blobs will never be published: those with a smaller token than its ow
 import hashlib
 import os
 import secrets
-import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -20,11 +18,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
 from coord.recipes.errors import Undecodable
 from coord.recipes.parts import folders
-
-if sys.platform != "win32":
-    import fcntl
-
-TURN_POLL_S = 0.05
+from coord.recipes.parts.turns import Turn
 
 
 class BuildResults:
@@ -72,18 +66,18 @@ class BuildResults:
         return self._store.read(blob)
 
     def save(
-        self, result: bytes | Blob, is_folder: bool, path: Path, given_up: threading.Event
+        self, result: bytes | Blob, is_folder: bool, turn: Turn, given_up: threading.Event
     ) -> None:
-        """Replace a file or a folder by a result, after that has been checked.
+        """Replace the file or folder of a turn by a result, after that has been checked.
 
-        Nothing is fetched if `path` has the result already.
+        Nothing is fetched if it has the result already.
         """
-        path = Path(os.path.abspath(path))  # a link at the end is itself replaced
+        path = turn.path
         if is_folder and not path.is_symlink() and Path.cwd().is_relative_to(path.resolve()):
             detail = f"into {path} contains the current folder, and would be replaced as a whole"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         draft = path.with_name(f".{path.name}.draft")
-        with _turn_at(path, given_up):
+        with turn.kept():
             folders.remove(draft)  # of a follower that was killed
             folders.remove(folders.old_name(draft))
             if _has(path, result, is_folder):
@@ -135,38 +129,6 @@ def decode_blob(value: bytes) -> Blob:
         return msgspec.json.decode(value, type=Blob)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Undecodable(f"the reference to a result is damaged: {error}") from None
-
-
-@contextmanager
-def _turn_at(path: Path, given_up: threading.Event) -> Iterator[None]:
-    """Exclude the other followers of this machine that write `path`. No file stays behind."""
-    if sys.platform == "win32":
-        yield
-        return
-    lock = path.with_name(f".{path.name}.lock")
-    while not given_up.is_set():
-        try:
-            descriptor = os.open(lock, os.O_RDWR | os.O_CREAT, 0o666)
-        except OSError as error:
-            raise OSError(error.errno, error.strerror, str(path)) from error
-        try:
-            if _is_locked(descriptor, lock):
-                try:
-                    yield
-                finally:
-                    lock.unlink()
-                return
-        finally:
-            os.close(descriptor)
-        given_up.wait(TURN_POLL_S)  # a waiting flock could not be given up
-    raise InterruptedError("nobody waits for this result any more")
-
-
-def _is_locked(descriptor: int, lock: Path) -> bool:
-    with suppress(BlockingIOError, FileNotFoundError):
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        return os.path.samestat(os.fstat(descriptor), lock.stat())  # its holder deletes it
-    return False
 
 
 def _has(path: Path, result: bytes | Blob, is_folder: bool) -> bool:

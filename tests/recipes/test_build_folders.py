@@ -4,6 +4,7 @@ import asyncio
 import io
 import os
 import tarfile
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from coord import ops
 from coord.errors import Misuse
 from coord.recipes import BlobStore, Build, Undecodable
 from coord.recipes.parts import folders
+from coord.recipes.parts.turns import Turn
 from coord.testing.local import LocalCluster, in_loop
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "build-folder-1.tar"
@@ -84,6 +86,71 @@ async def test_a_version_is_fetched_once_and_old_drafts_are_removed(
     copy.write_bytes(bytes(2_000_000))
     await site.build.wait(into=site.into)
     assert copy.read_bytes() == (source / "a").read_bytes()
+
+
+@in_loop
+async def test_a_slow_follower_does_not_put_an_older_version_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site, slow, take = Site(tmp_path), asyncio.Event(), Turn._take
+
+    def refuse(_: Turn) -> bool:
+        slow.set()
+        return False
+
+    await site.publish(made(tmp_path / "1", {"a": b"1"}))
+    monkeypatch.setattr(Turn, "_take", refuse)
+    late = asyncio.create_task(site.build.wait(into=site.into))
+    await slow.wait()
+    await site.publish(made(tmp_path / "2", {"a": b"2"}))
+    monkeypatch.setattr(Turn, "_take", take)
+    await site.build.wait(into=site.into)
+    assert ((await late).version, files_of(site.into)) == (2, {"a": b"2"})
+
+
+@in_loop
+async def test_nobody_replaces_a_folder_while_it_is_loaded(tmp_path: Path) -> None:
+    site, begun, go_on = Site(tmp_path), threading.Event(), threading.Event()
+
+    def load(path: Path) -> bytes:
+        first = (path / "a").read_bytes()
+        begun.set()
+        assert go_on.wait(60)
+        return first + (path / "b").read_bytes()
+
+    await site.publish(made(tmp_path / "1", {"a": b"1", "b": b"1"}))
+    first = asyncio.create_task(site.build.wait(into=site.into, load=load))
+    await asyncio.to_thread(begun.wait, 60)
+    await site.publish(made(tmp_path / "2", {"a": b"2", "b": b"2"}))
+    # More than the loop has threads.
+    others = [asyncio.create_task(site.build.wait(into=site.into, load=load)) for _ in range(40)]
+    assert not Turn(site.into)._take()
+    go_on.set()
+    assert (await first).loaded == b"11"
+    assert {each.loaded for each in await asyncio.gather(*others)} == {b"22"}
+
+
+@in_loop
+async def test_a_load_that_fails_or_cannot_work_leaves_nothing_behind(tmp_path: Path) -> None:
+    site, source = Site(tmp_path), made(tmp_path / "new", {"a": b""})
+    with pytest.raises(Misuse, match="needs into"):
+        await site.build.wait(load=files_of)
+    with pytest.raises(Misuse, match="plain function"):
+        await site.build.result(into=site.into, load=site.publish)
+    with pytest.raises(IsADirectoryError):
+        await site.build.take_part(None, lambda _: source, into=site.into, load=Path.read_bytes)
+    assert os.listdir(site.into.parent) == ["index"]
+
+
+@in_loop
+async def test_a_thread_keeps_the_turn_of_its_cancelled_task(tmp_path: Path) -> None:
+    async with Turn(tmp_path / "index") as turn:
+        (kept := turn.kept()).__enter__()
+    assert not Turn(turn.path)._take()
+    kept.__exit__(None, None, None)
+    assert not os.listdir(tmp_path)
+    with pytest.raises(InterruptedError), turn.kept():
+        pass
 
 
 @in_loop
