@@ -6,9 +6,11 @@
 The guide is docs/recipes/servers.md.
 """
 
+import asyncio
 import atexit
 import os
-from contextlib import ExitStack
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
 
 import httpx
 from fastapi import FastAPI, Request
@@ -35,7 +37,16 @@ opened.enter_context(registry.register("points", Instance(ADDRESS), ttl=5))
 balancer = blocking.Balancer(peers)
 
 http = httpx.Client(timeout=20, trust_env=False)
-app = FastAPI()
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    """Leave the registry at a stop: uvicorn ends by its signal, which skips `atexit`."""
+    yield
+    await asyncio.to_thread(opened.close)
+
+
+app = FastAPI(lifespan=lifespan)
 
 
 @app.post("/orders/{order}")

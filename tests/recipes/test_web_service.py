@@ -26,8 +26,8 @@ WAIT_S = 120.0
 
 
 @contextlib.contextmanager
-def serving(server: str, port: int, endpoints: str, log: Path) -> Iterator[Callable[[], None]]:
-    """Run an instance; yield a function that kills it with all its workers."""
+def serving(server: str, port: int, endpoints: str, log: Path) -> Iterator[Callable[..., None]]:
+    """Run an instance; yield a function that ends it with all its workers."""
     address = f"127.0.0.1:{port}"
     options = {
         "gunicorn": f"--preload -k asgi -w 2 -t 120 -b {address}",
@@ -45,10 +45,10 @@ def serving(server: str, port: int, endpoints: str, log: Path) -> Iterator[Calla
             start_new_session=True,
         )
 
-    def kill() -> None:
+    def kill(number: int = signal.SIGKILL) -> None:
         if process.returncode is None:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+            os.killpg(process.pid, number)
+            process.wait(WAIT_S)
 
     try:
         yield kill
@@ -91,7 +91,7 @@ def test_no_update_is_lost_when_an_instance_dies_and_the_store_restarts(tmp_path
         store = stack.enter_context(contextlib.ExitStack())
         cluster = store.enter_context(started_cluster(tmp_path, nodes=1, base_port=base))
         client = stack.enter_context(coord.connect(cluster.endpoints, timeout=WAIT_S))
-        *_, kill = [
+        *stops, kill = [
             stack.enter_context(serving(server, port, cluster.endpoints, log))
             for server, port in zip(("gunicorn", "uvicorn", "gunicorn"), ports, strict=True)
         ]
@@ -115,6 +115,9 @@ def test_no_update_is_lost_when_an_instance_dies_and_the_store_restarts(tmp_path
             load.result()
         total, *_ = (read := client.get("points/total")).kvs
         kvs = client.get("points/orders/", prefix=True, revision=read.revision).kvs
+        for stop, port in zip(stops, ports, strict=False):
+            stop(signal.SIGTERM)
+            assert not client.get(f"services/points/127.0.0.1:{port}").kvs
 
     points = {int(kv.key.rpartition(b"/")[2]): int(kv.value) for kv in kvs}
     assert points.keys() >= {number for number, _ in credited}
