@@ -569,7 +569,8 @@ class Driver:
         if at_ms < self._timer_at_ms:
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer_at_ms = at_ms
+            # What was overdue before the timer was set does not show a blocked loop.
+            self._timer_at_ms = max(at_ms, now_ms)
             self._timer = self._loop.call_later(max(at_ms - now_ms, 0.0) / 1000.0, self._ticked)
 
     def _ticked(self) -> None:

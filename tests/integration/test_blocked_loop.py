@@ -117,6 +117,17 @@ async def test_a_revoked_session_is_not_blamed_on_the_loop(endpoints) -> None:
 
 
 @in_loop
+async def test_a_grant_that_an_outage_has_delayed_is_not_blamed_on_the_loop(endpoints) -> None:
+    async with aio.connect(endpoints) as client:
+        lease, lost = (await client.grant(ttl=30)).lease, asyncio.Event()
+        client._driver._ticked()  # no request waits, so no timer is set after this
+        sent_ms = client._now_ms() - 60_000
+        explain = client._driver.start_renewing(lease, 30_000, sent_ms, lost.set)
+        await lost.wait()
+        assert explain() == ""
+
+
+@in_loop
 async def test_a_presence_ends_with_a_loop_that_hangs(endpoints) -> None:
     def wait_until_gone() -> None:
         with coord.connect(endpoints) as other:
