@@ -21,7 +21,7 @@ import attrs
 from coord.backup import replay
 from coord.backup.archive import Archive, Entries
 from coord.backup.catalog import Kind, ObjectName
-from coord.backup.check import check, check_and_publish
+from coord.backup.check import check, check_with_cluster
 from coord.backup.description import Record
 from coord.backup.follower import Follower
 from coord.backup.keeper import RETENTION_MS, Wishes
@@ -312,7 +312,7 @@ class Incident:
         client: Any
         for client in (self._production, *self._drills):
             try:
-                yield from check_and_publish(self._archive, client)[1]
+                yield from check_with_cluster(self._archive, client)[1]
             except NotDone:  # it has no position yet
                 yield from check(self._archive)[1] if self._archive.listing().spans else ["empty"]
 

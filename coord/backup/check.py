@@ -25,15 +25,13 @@ def check(archive: Archive) -> tuple[Listing, list[str]]:
     return checked, faults
 
 
-def check_and_publish(archive: Archive, client: Client) -> tuple[Listing, list[str]]:
-    """Like `check`, and store the result in the cluster.
-
-    Only the position in the cluster can show that the newest objects are missing.
+def check_with_cluster(archive: Archive, client: Client) -> tuple[Listing, list[str]]:
+    """Like `check`; only the position in the cluster can show that the newest objects are missing.
 
     Raises:
         NotDone: the cluster has no position of this backup.
     """
-    key = PREFIX + os.fsencode(archive.place)
+    key = _position_key(archive)
     try:
         position = msgspec.json.decode(client.get(key).kvs[0].value, type=BackupPosition)
     except (IndexError, msgspec.MsgspecError):
@@ -47,6 +45,14 @@ def check_and_publish(archive: Archive, client: Client) -> tuple[Listing, list[s
         listing, faults = archive.listing(), [str(error)]
     if not listing.reaches(position.cluster, position.unix_ms):
         faults.append(missing_end(position.cluster, position.unix_ms))
-    result = BackupCheck(client.read_log().unix_ms, len(faults))
-    client.put(key + CHECK_SUFFIX, msgspec.json.encode(result))
     return listing, faults
+
+
+def publish_check(archive: Archive, client: Client, faults: list[str]) -> None:
+    """Store the result of a check in the cluster, for its metrics."""
+    result = BackupCheck(client.read_log().unix_ms, len(faults))
+    client.put(_position_key(archive) + CHECK_SUFFIX, msgspec.json.encode(result))
+
+
+def _position_key(archive: Archive) -> bytes:
+    return PREFIX + os.fsencode(archive.place)

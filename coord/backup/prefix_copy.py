@@ -7,6 +7,7 @@ Each job space that the prefix touches is held until the last key is written.
 
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from itertools import groupby
 from struct import Struct
 
@@ -18,7 +19,7 @@ from coord.backup.job_spaces import JOB_KEY, JobSpaces, signs_of_workers, value_
 from coord.backup.scratch import ScratchFile
 from coord.client import ops
 from coord.client.blocking import Client
-from coord.errors import ErrorCode, NotDone, Refused
+from coord.errors import CoordError, ErrorCode, NotDone, Refused
 from coord.protocol import backup_position
 from coord.protocol.limits import KIB
 from coord.protocol.model import KeyValue
@@ -112,22 +113,37 @@ def copy_prefix(
     live = {key: revision for key, revision in live.items() if not key.startswith(own_holds)}
     copied.moved = len([saved.pop(key) for key in moved])
     copied.expired = _drop_expired(client if is_same_cluster else None, saved)
-    if rewind:
-        newer = sorted(live.keys() - saved.keys() - {kv.key for kv in saved.values()})
-        copied.deleted = len(newer)
-        for at in range(0, 0 if dry_run else len(newer), _TXN_KEYS):
-            client.txn(success=[ops.delete(key) for key in newer[at : at + _TXN_KEYS]])
-    replaces = overwrite or rewind
-    for some in _transactions(saved):
-        is_unchanged = all(live.get(kv.key) == kv.mod_revision for kv in some.values())
-        if (is_unchanged and is_same_cluster) if replaces else some.keys() <= live.keys():
-            copied.existing += len(some)
-        else:
-            loaded = {key: _loaded(key, kv, values) for key, kv in some.items()}
-            _write(client, loaded, copied, replaces=replaces, dry_run=dry_run)
-    if held:
-        client.txn(success=[ops.delete(places.holds + holds.COPY + prefix) for places in held])
+    with nullcontext() if dry_run else _told_if_interrupted(copied, held):
+        if rewind:
+            newer = sorted(live.keys() - saved.keys() - {kv.key for kv in saved.values()})
+            copied.deleted = len(newer)
+            for at in range(0, 0 if dry_run else len(newer), _TXN_KEYS):
+                client.txn(success=[ops.delete(key) for key in newer[at : at + _TXN_KEYS]])
+        replaces = overwrite or rewind
+        for some in _transactions(saved):
+            is_unchanged = all(live.get(kv.key) == kv.mod_revision for kv in some.values())
+            if (is_unchanged and is_same_cluster) if replaces else some.keys() <= live.keys():
+                copied.existing += len(some)
+            else:
+                loaded = {key: _loaded(key, kv, values) for key, kv in some.items()}
+                _write(client, loaded, copied, replaces=replaces, dry_run=dry_run)
+        if held:
+            client.txn(success=[ops.delete(places.holds + holds.COPY + prefix) for places in held])
     return copied
+
+
+@contextmanager
+def _told_if_interrupted(copied: Copied, held: list[KeyLayout]) -> Iterator[None]:
+    """Add to an error what the copy leaves behind; the error alone says that nothing was done."""
+    try:
+        yield
+    except CoordError as error:
+        text = f"{error}. The copy is incomplete after {copied.written} keys; repeat it"
+        if held:
+            spaces = ", ".join(_text(places.space) for places in held)
+            text += f". Until then, no worker runs jobs of {spaces}"
+        error.args = (text,)
+        raise
 
 
 def _hold(client: Client, spaces: list[KeyLayout], prefix: bytes, rewind: bool) -> None:

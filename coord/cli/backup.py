@@ -10,7 +10,7 @@ import click
 import coord
 from coord.backup import replay
 from coord.backup.catalog import time_text
-from coord.backup.check import check, check_and_publish
+from coord.backup.check import check, check_with_cluster, publish_check
 from coord.backup.description import Listing
 from coord.backup.follower import Follower
 from coord.backup.keeper import Wishes
@@ -180,10 +180,17 @@ def verify(
         fields = {"revision": store.revision, "totalKey": store.key_count, "hash": digest}
         _print(fields, f"{point_text(point)}: {store.key_count} keys, hash {digest}", form)
         return
+    unpublished: coord.CoordError | None = None
     if publish:
         connector = click.get_current_context().find_object(Connector) or Connector()
         with connector.connect(endpoints, timeout_ms) as client:
-            listing, faults = check_and_publish(archive, client)
+            listing, faults = check_with_cluster(archive, client)
+            try:
+                publish_check(archive, client, faults)
+            except coord.CoordError as error:
+                # In an incident, the verdict matters more than its metric.
+                click.echo("warning: the cluster has not stored the result of this check", err=True)
+                unpublished = error
     else:
         listing, faults = check(archive)
     _print_spans(listing, faults, form)
@@ -198,6 +205,8 @@ def verify(
         accepted_ms = listing.settings.accepted_unix_ms
         since = f" since {time_text(accepted_ms)}" if accepted_ms else ""
         click.echo(f"verified: no gap and no damage{since}")
+    if unpublished is not None:
+        raise unpublished
 
 
 @backup.command(name="copy")
@@ -256,8 +265,9 @@ def copy(
     is_known = client.status().cluster in clusters
     if not (is_known or other_cluster):
         raise click.UsageError(
-            f"{archive.place} is not a backup of this cluster; check the endpoints, or confirm "
-            "with --other-cluster"
+            f"{archive.place} is not a backup of this cluster; check the endpoints. If it has "
+            "replaced the saved one, as after a salvage, let the follower save it first. For "
+            "a drill or any other cluster, confirm with --other-cluster"
         )
     point = restore_point(archive, until, revision, cluster, listing)
     snapshot = point.store.snapshot(has_history=False)
@@ -284,6 +294,8 @@ def copy(
         text += f", {copied.moved} jobs left out because they have another state now (see --rewind)"
     if rewind:
         text += f", {copied.deleted} newer keys {'to delete' if dry_run else 'deleted'}"
+    if not copied.written and until is None and revision is None:
+        text += "; this is the end of the backup, so choose a point before the loss with --until"
     _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
 
 

@@ -76,7 +76,12 @@ def what_is_lost(found: "OfflineMember") -> str:
         )
         lines.append(f"lost: {where} {high}")
     if found.lost_keys:
-        lines.append("`coord backup copy --prefix` brings keys back from a continuous backup")
+        # Without the revision, a copy would take the new cluster's state, which lacks the keys too.
+        lines.append(
+            "to bring them back from a continuous backup, start the member, and run `coord backup "
+            "follow PLACE --once` and then `coord backup copy PLACE --prefix PREFIX --revision "
+            f"{found.store.revision}`"
+        )
     elif not found.lost_entries:
         lines.append("no key of these entries is lost")
     return "\n".join(lines)

@@ -34,6 +34,9 @@ def findings(facts: Facts) -> list[Finding]:
     found = [*cluster_findings(facts.members, facts.cluster), *_store(facts)]
     if facts.overview is not None:
         found += [error("hold", f"no worker may enter: {why}") for why in facts.holds]
+        if facts.holds:
+            text = "workers that wait are not listed; queues and schedules are unserved meanwhile"
+            found.append(note("hold", text))
         found += _stewardship(facts, facts.overview)
         found += _workers(facts, facts.overview)
         for queue in facts.queues:

@@ -387,6 +387,23 @@ def test_a_published_check_finds_a_missing_end_and_reaches_the_metrics(cluster, 
     assert checked_faults() == (0, [0])
 
 
+def test_a_full_cluster_does_not_hide_the_verdict_of_a_check(cluster, archive):
+    verify = ("backup", "verify", archive.place, "--publish")
+    cluster.follower(archive).step()
+    with patch.object(cluster, "put", side_effect=error_from(ErrorCode.NO_SPACE)):
+        sound = cluster.command(*verify)
+        archive.delete(objects(archive, Kind.LOG)[-2:])
+        damaged = cluster.command(*verify)
+    assert (sound.exit_code, "verified: no gap" in sound.stdout) == (4, True)
+    assert (damaged.exit_code, "cannot be restored" in damaged.stderr) == (1, True)
+    assert "has not stored the result" in damaged.stderr
+
+
+def test_a_copy_that_finds_nothing_missing_at_the_end_asks_for_a_point(cluster, archive):
+    copy = ("backup", "copy", archive.place, "--prefix", "key/", "--dry-run")
+    assert "choose a point before the loss" in cluster.command(*copy).stdout
+
+
 @pytest.mark.parametrize("is_recorded", [True, False])
 def test_only_an_explicit_option_shortens_the_retention(cluster, archive, is_recorded):
     for _ in range(3):

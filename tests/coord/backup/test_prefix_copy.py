@@ -1,13 +1,13 @@
 """A copy out of a snapshot keeps jobs and the order of revisions consistent."""
 
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
 from coord.backup.prefix_copy import copy_prefix
 from coord.client import ops
-from coord.errors import NotDone
+from coord.errors import ErrorCode, NotDone, Unavailable, error_from
 from coord.protocol.requests import Claim, LeaseGrant, LeaseRevoke, LeaseTimeToLive
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, decode_job
@@ -54,6 +54,18 @@ async def test_a_rewind_leaves_no_trace_of_a_cancel_and_touches_nothing_else():
     copied = cluster.copy(snapshot, rewind=True)
     assert cluster.values() == before | {b"other": b"kept"}
     assert copied.written == copied.existing == len(before) // 2
+
+
+@in_loop
+async def test_a_copy_that_fills_the_cluster_says_what_it_leaves_behind():
+    cluster, snapshot, before = await one_of_two_cancelled()
+    with (
+        patch("coord.backup.prefix_copy._write", side_effect=error_from(ErrorCode.NO_SPACE)),
+        pytest.raises(Unavailable, match=r"space exceeded.*incomplete.*no worker runs.*'coord/'"),
+    ):
+        cluster.copy(snapshot, rewind=True)
+    cluster.copy(snapshot, rewind=True)
+    assert cluster.values() == before
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 
+from coord.cli.snapshot_folder import what_is_lost
 from coord.client import ops
 from coord.errors import Corruption
 from coord.node.data_folder.offline import read_offline, salvage_offline
@@ -307,6 +308,7 @@ def test_a_salvage_stops_before_an_entry_that_needs_lost_keys(tmp_path: Path, ha
     assert (member.last_index, member.lost_entries) == (index + 1, 1)
     assert member.lost_keys == (LostKeys(block.first, block.last, 8),)
     assert [kv.key for kv in _rows(member.store) if kv.key.startswith(b"~")] == [b"~kept"]
+    assert what_is_lost(member).endswith(f"--revision {feed.store.revision + 1}`")
 
 
 def test_a_backup_is_converted_in_less_memory_than_its_size(
