@@ -148,7 +148,7 @@ async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
         await store.retry(pipeline_id, removed=())
         actor.count("pipelines: taken up again")
     else:
-        await store.signal(pipeline_id, SIGNAL)
+        await store.signal(pipeline_id, SIGNAL, allow_unknown=True)
         actor.count("pipelines: signals given")
 
 
