@@ -39,6 +39,7 @@ from benchmarks.slow_link import Link, relay
 PATIENCE_S = 90.0  # for the next job to begin or end
 PRODUCER_THREADS = 16  # so that a slow enqueue does not put off the next arrival
 WARM_SHARE = 0.15  # of the stream's length; its jobs are not counted
+STARTING_MAX = 2  # workers at a time, or a large fleet would choke the machine
 PEER, CLIENT, RELAY = 1, 2, 3  # the last digit of a server's ports
 
 
@@ -64,9 +65,13 @@ class Run:
         side = import_module(f"benchmarks.fleet_systems.on_{self._system}")
         side.prepare()
         self._send: Callable[[list[Call]], None] = side.send
-        for name in (f"w{number}" for number in range(LOAD.workers)):
-            self._spawn(name, side.worker_command(name))
-        self.fill_slots()
+        with _closed_gate():
+            for number in range(LOAD.workers):
+                self._spawn(f"w{number}", side.worker_command(f"w{number}"))
+                self._occupy(LOAD.slots)
+                self._wait_for(BEGUN, (number + 2 - STARTING_MAX) * LOAD.slots)
+            self._take(BEGUN, LOAD.workers * LOAD.slots)
+        self._take(ENDED, LOAD.workers * LOAD.slots)
         self._send([Call(queue, at, 0, 0) for at, queue in enumerate(LOAD.queue_names)])
         self._take(ENDED, LOAD.queues)
         self._link.delay_ms = LOAD.round_trip_ms / 2
@@ -74,12 +79,17 @@ class Run:
     def fill_slots(self) -> list[str]:
         """Give each slot a job that lasts until all have begun, and return their lines."""
         count = LOAD.workers * LOAD.slots
-        with GATE.open("w") as gate:
-            fcntl.flock(gate, fcntl.LOCK_EX)
-            now_s = time.monotonic()
-            self._send([Call(LOAD.queue_names[0], at, now_s, None) for at in range(count)])
+        with _closed_gate():
+            self._occupy(count)
             self._take(BEGUN, count)
         return self._take(ENDED, count)
+
+    def _occupy(self, slots: int) -> None:
+        now_s = time.monotonic()
+        self._send([Call(LOAD.queue_names[0], self._tenant(), now_s, None) for _ in range(slots)])
+
+    def _tenant(self) -> int:
+        return self._draw.randrange(LOAD.tenants or 1)
 
     def stream(self, seconds: float) -> list[str]:
         """Enqueue jobs at random moments, and return their lines once all have ended."""
@@ -87,9 +97,9 @@ class Run:
         for _ in range(math.ceil(seconds * JOBS_PER_S / LOAD.burst)):
             due_s += self._draw.expovariate(JOBS_PER_S / LOAD.burst)
             pause(max(0, due_s - time.monotonic()))
-            now_s, tenants = time.monotonic(), LOAD.tenants or 1
+            now_s = time.monotonic()
             calls = [
-                Call(self._draw.choice(queues), self._draw.randrange(tenants), now_s, JOB_S)
+                Call(self._draw.choice(queues), self._tenant(), now_s, JOB_S)
                 for _ in range(LOAD.burst)
             ]
             sent.append(self._producers.submit(self._send, calls))
@@ -132,6 +142,14 @@ class Run:
 
     def _take(self, path: Path, count: int) -> list[str]:
         """Wait until jobs have written so many lines, and remove the file."""
+        self._wait_for(path, count)
+        lines = path.read_text().splitlines()
+        if len(lines) > count:
+            raise click.ClickException(f"{count} jobs have {path} {len(lines)} times")
+        path.unlink()
+        return lines
+
+    def _wait_for(self, path: Path, count: int) -> None:
         path.touch()
         seen, end_s = 0, time.monotonic() + PATIENCE_S
         while (found := path.read_bytes().count(b"\n")) < count:
@@ -144,11 +162,6 @@ class Run:
             elif time.monotonic() > end_s:
                 raise click.ClickException(f"only {found} of {count} jobs have {path}")
             pause(0.1)
-        if found > count:
-            raise click.ClickException(f"{count} jobs have {path} {found} times")
-        lines = path.read_text().splitlines()
-        path.unlink()
-        return lines
 
     def _spawn(self, name: str, command: list[str]) -> None:
         with Path(f"{name}.log").open("wb") as log:
@@ -215,6 +228,13 @@ async def _relay_all(link: Link, listeners: dict[int, socket.socket]) -> None:
     for port, listener in listeners.items():
         await asyncio.start_server(partial(accept, port), sock=listener)
     await asyncio.Event().wait()
+
+
+@contextmanager
+def _closed_gate() -> Iterator[None]:
+    with GATE.open("w") as gate:
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        yield
 
 
 @contextmanager
