@@ -1,9 +1,10 @@
 """How fair limits are, and what limits and taken unique keys cost: `python -m benchmarks.limits`.
 
-It uses no patterns and nothing else that is new, so that releases can be compared.
+It uses nothing that is newer than 0.4.0, so that releases can be compared.
 """
 
 import math
+import random
 import statistics
 import subprocess
 import sys
@@ -18,7 +19,8 @@ import click
 import msgspec
 
 from benchmarks.coord_cluster import PATIENCE_S, CoordCluster, pause
-from benchmarks.cpu_time import cpu_seconds, resident_bytes
+from benchmarks.cpu_time import cpu_seconds, family, resident_bytes
+from benchmarks.job_cpu import exact_cpu_s
 from coord.workers import App, Job, Limit, NewJob, State, WhenTaken
 
 TENANTS, EACH, IN_ALL = 50, 2, 20
@@ -26,16 +28,19 @@ JOB_S = 0.5
 QUIET_JOBS = 10  # per tenant
 SAMPLE_S = 0.01
 UNIQUE_COUNTS = (1_000, 10_000, 100_000)
+SINGLES_PER_S = 20
+MANY_TENANTS = 500
+RATIO_CASES = {"no limit": "", "a wide limit": "wide", "2 for each tenant": "tenant.{}"}
 
 Run = tuple[int, float, float, float]
 """The tenant of a job, and when it was enqueued, began and ended; infinite if it never did."""
 
 
 @contextmanager
-def one_node(port: int) -> Iterator[tuple[CoordCluster, App]]:
+def one_node(port: int, *options: str) -> Iterator[tuple[CoordCluster, App]]:
     """Run an empty cluster within a block."""
     with tempfile.TemporaryDirectory(prefix="coord-bench-") as folder:
-        cluster = CoordCluster(Path(folder), port, 1)
+        cluster = CoordCluster(Path(folder), port, 1, options)
         cluster.start()
         try:
             with App(cluster.endpoints) as app:
@@ -62,11 +67,11 @@ def one_worker(cluster: CoordCluster, app: App, slots: int) -> Iterator[int]:
             worker.terminate()
 
 
-def until_done(app: App, count: int, timeout_s: float) -> int:
+def until_done(app: App, count: int, timeout_s: float, pause_s: float = 0.2) -> int:
     """Return the number of ended jobs, as soon as it is `count` or the time is up."""
     end_s = time.monotonic() + timeout_s
     while (done := app.jobs.counts("default")[State.DONE]) < count and time.monotonic() < end_s:
-        pause(0.2)
+        pause(pause_s)
     return done
 
 
@@ -175,6 +180,62 @@ def cost(port: int, jobs: int, seconds: float) -> None:
             f"{Limit(at_once)!s:>14}: {done / taken_s:7,.0f} jobs/s, "
             f"{1e6 * cpu_s / done:4.0f} us of processor time each in node and worker"
         )
+
+
+def run_load(app: App, limit: str, count: int, *, in_bulk: bool) -> None:
+    """Enqueue empty jobs, all at once or at random moments, and wait until they have ended."""
+    names = ((limit.format(n % MANY_TENANTS),) if limit else () for n in range(count))
+    jobs = [Job("nothing", {"number": n}, limits=each) for n, each in enumerate(names)]
+    done, draw = until_done(app, 0, 0), random.Random(1)
+    if in_bulk:
+        app.jobs.enqueue_many([NewJob("default", job) for job in jobs])
+    for job in () if in_bulk else jobs:
+        pause(draw.expovariate(SINGLES_PER_S))
+        app.jobs.enqueue("default", job)
+    if until_done(app, done + count, PATIENCE_S, 0.03) < done + count:
+        raise click.ClickException("some jobs have not ended")
+
+
+@main.command()
+@click.option("--singles", default=60, show_default=True, help="Single jobs in each turn.")
+@click.option("--jobs", default=20_000, show_default=True, help="Jobs in bulk in each turn.")
+@click.option("--turns", default=3, show_default=True)
+@click.pass_obj
+def ratios(port: int, singles: int, jobs: int, turns: int) -> None:
+    """Single jobs and jobs in bulk under limits, beside those without, from enqueue to end."""
+    with one_node(port, "--affinity", "none") as (cluster, app):  # a pinned member polls
+        app.limits.set("wide", Limit(1000))
+        app.limits.set("tenant.*", Limit(EACH))
+        app.jobs.enqueue("default", Job("nothing", {"number": 0}))
+        with one_worker(cluster, app, 4) as worker:
+            for count, in_bulk in ((singles, False), (jobs, True)):
+                taken: dict[str, list[tuple[float, ...]]] = {name: [] for name in RATIO_CASES}
+                for name in list(RATIO_CASES) * turns if count else ():
+                    groups = ([cluster.nodes[0]["pid"]], family(worker))
+                    before = (time.monotonic(), time.process_time(), *map(exact_cpu_s, groups))
+                    run_load(app, RATIO_CASES[name], count, in_bulk=in_bulk)
+                    after = (time.monotonic(), time.process_time(), *map(exact_cpu_s, groups))
+                    taken[name].append(
+                        tuple((b - a) / count for a, b in zip(before, after, strict=True))
+                    )
+                for name, own in taken.items() if count else ():
+                    report_ratios(name, own, taken["no limit"], in_bulk=in_bulk)
+
+
+def report_ratios(
+    name: str, own: list[tuple[float, ...]], free: list[tuple[float, ...]], *, in_bulk: bool
+) -> None:
+    """Print medians of turns, each with the seconds of a job by the clock and in each process."""
+    clock_s, *parts_s = map(statistics.median, zip(*own, strict=True))
+    turns = list(zip(own, free, strict=True))
+    times = statistics.median(sum(a[1:]) / sum(b[1:]) for a, b in turns)
+    rate = statistics.median(b[0] / a[0] for a, b in turns)
+    producer, member, worker = (f"{1e6 * each:,.0f}" for each in parts_s)
+    click.echo(
+        f"{'in bulk' if in_bulk else 'single'}, {name}: {times:.2f} times the processor time "
+        f"(us: producer {producer}, member {member}, worker {worker})"
+        + (f"; {1 / clock_s:,.0f} jobs/s, {rate:.2f} of the free rate" if in_bulk else "")
+    )
 
 
 @main.command()
