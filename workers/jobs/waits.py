@@ -11,13 +11,15 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, S
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 
+from attrs import define
+
+from coord.client.ops import key_after
 from coord.client.shield import outlasting
-from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import EventKind
 from coord.protocol.requests import Range
-from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.workers.jobs.errors import NotKept, UnknownJob
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending
 from coord.workers.jobs.lookup import JobStatus, find_all, find_at, range_replies
@@ -49,6 +51,7 @@ async def time_limit(timeout_s: float | None, late: str) -> AsyncIterator[None]:
 SOON_S = 0.05  # most jobs that a program waits for end within this time
 READ_ENDINGS = TXN_OPS_MAX  # endings per read
 READ_JOBS = 128  # jobs without an ending per read; these are searched in all places
+_KEYS_OF_JOB_MAX = 8  # usually; each key that a transaction writes takes a number
 Told = tuple[int, JobOutcome | CoordError | TimeoutError]
 """The index of a job in the request, and its ending or the reason why that is unknown."""
 
@@ -116,11 +119,29 @@ def unreadable(job_id: JobId) -> Refused:
     return Refused(f"the ending of job {job_id} is unreadable", ErrorCode.MALFORMED)
 
 
-# Waiting for many jobs of one queue at once, with one watch and a few large reads.
+# Waiting for many jobs of one queue at once, with a few large reads.
 #
-# A watch per job would cost the cluster more than the jobs themselves. The shared watch covers all
-# endings of the queue, including those of other programs' jobs. To wait for a single job, a watch
-# of its key is better.
+# In bulk, a watch per job would cost the cluster more than the jobs themselves. So jobs that were
+# enqueued next to each other share the watch of their range, which has no job of another program.
+@define(eq=False)
+class _Watch:
+    """The watch of a range, and those of its items that are still expected."""
+
+    items: set[bytes]
+    task: asyncio.Task[None] | None = None
+
+
+def _runs(items: list[bytes]) -> list[list[bytes]]:
+    """Split sorted items into runs of neighbours from one transaction."""
+    runs: list[list[bytes]] = []
+    for item in items:
+        if runs and int(item, 16) - int(runs[-1][-1], 16) <= _KEYS_OF_JOB_MAX:
+            runs[-1].append(item)
+        else:
+            runs.append([item])
+    return runs
+
+
 class SharedWaits:
     """All waits for jobs of one queue in one event loop."""
 
@@ -132,6 +153,7 @@ class SharedWaits:
         self._waiters: Counter[bytes] = Counter()
         self._unseen: deque[bytes] = deque()
         """Items to read; nobody may be waiting for some of them any more."""
+        self._watches: dict[bytes, _Watch] = {}
         self._wakeup = asyncio.Event()
         self._serving: asyncio.Task[None] | None = None
         self._count = 0
@@ -168,6 +190,7 @@ class SharedWaits:
                     del self._waiters[item]
                     if self._expected.get(item) is future:
                         del self._expected[item]
+                        self._unwatch(item)
             if not self._expected and self._serving is not None:
                 self._serving.cancel()
                 self._serving = None
@@ -185,38 +208,51 @@ class SharedWaits:
     async def _serve(self) -> None:
         try:
             while True:
-                await self._serve_one_watch()
-        except CoordError as error:
-            self._fail_all(error)
+                await self._wakeup.wait()
+                self._wakeup.clear()
+                while wanted := self._next_unseen():
+                    await self._read_or_fail(wanted)
         except Exception as error:
             self._fail_all(error)
             raise
 
-    async def _serve_one_watch(self) -> None:
-        """Return if compaction has overtaken the watch; the next watch reads all endings again."""
-        async with self._site.client.watch(self._at.done, prefix=True, no_delete=True) as watch:
-            # The watch reports the endings from now on. Earlier ones must be read.
-            self._unseen = deque(self._expected)
+    def _watch(self, items: list[bytes], revision: int) -> None:
+        """Follow those of some items that are still expected, from a revision on."""
+        open_items = {item for item in items if item in self._expected} - self._watches.keys()
+        for run in _runs(sorted(open_items)):
+            watch = _Watch(set(run))
+            following = self._follow(watch, run[0], run[-1], revision)
+            watch.task = asyncio.create_task(following, name=f"endings of {self._queue}")
+            self._watches.update(dict.fromkeys(run, watch))
+
+    async def _follow(self, watch: _Watch, first: bytes, last: bytes, revision: int) -> None:
+        done = self._at.done
+        end = None if first == last else key_after(done + last)
+        try:
+            with UntilCompacted():
+                async with self._site.client.watch(
+                    done + first, range_end=end, start_revision=revision + 1, no_delete=True
+                ) as following:
+                    while watch.items:
+                        for event in (await next_batch(following)).events:
+                            if (item := event.kv.key.removeprefix(done)) in watch.items:
+                                self._take(item, event.kv.value)
+        except Exception as error:
+            for item in list(watch.items):
+                self._fail(item, error)
+            if not isinstance(error, CoordError):
+                raise
+        for item in sorted(watch.items):  # compaction has overtaken the watch
+            self._unwatch(item)
+            self._unseen.append(item)
             self._wakeup.set()
-            try:
-                await first_of(self._follow(watch), self._read_forever())
-            except Refused as error:
-                if error.code is not ErrorCode.COMPACTED:
-                    raise
 
-    async def _follow(self, watch: Following) -> None:
-        while True:
-            for event in (await next_batch(watch)).events:
-                item = event.kv.key.removeprefix(self._at.done)
-                if event.kind is EventKind.PUT and item in self._expected:
-                    self._take(item, event.kv.value)
-
-    async def _read_forever(self) -> None:
-        while True:
-            await self._wakeup.wait()
-            self._wakeup.clear()
-            while wanted := self._next_unseen():
-                await self._read_or_fail(wanted)
+    def _unwatch(self, item: bytes) -> None:
+        """End the watch of an item, unless it has others."""
+        if watch := self._watches.pop(item, None):
+            watch.items.remove(item)
+            if watch.task and not watch.items and watch.task is not asyncio.current_task():
+                watch.task.cancel()
 
     def _next_unseen(self) -> list[bytes]:
         wanted: list[bytes] = []
@@ -239,17 +275,18 @@ class SharedWaits:
                 self._fail(item, error)
 
     async def _read_endings(self, items: list[bytes]) -> None:
-        """Read the existing endings; jobs that are unknown or have no stored ending fail."""
+        """Read the existing endings and watch the others; jobs that will have none fail."""
         reads = [Range(self._at.done + item) for item in items]
-        answers = range_replies(await self._site.client.txn(success=reads))
+        reply = await self._site.client.txn(success=reads)
         others: list[bytes] = []
-        for item, answer in zip(items, answers, strict=True):
+        for item, answer in zip(items, range_replies(reply), strict=True):
             if kv := only(answer):
                 self._take(item, kv.value)
             else:
                 others.append(item)
         for first in range(0, len(others), READ_JOBS):
             await self._look_up([self._id(item) for item in others[first : first + READ_JOBS]])
+        self._watch(others, reply.revision)
 
     async def _look_up(self, job_ids: list[JobId]) -> None:
         """Like `_read_endings`, for jobs that had not ended a moment ago."""
@@ -274,6 +311,7 @@ class SharedWaits:
             self._end(item, ending)
 
     def _end(self, item: bytes, ending: JobOutcome) -> None:
+        self._unwatch(item)
         if expected := self._expected.pop(item, None):
             expected.set_result(ending)
 
@@ -284,6 +322,7 @@ class SharedWaits:
                 self._fail(item, error)
 
     def _fail(self, item: bytes, error: Exception) -> None:
+        self._unwatch(item)
         if expected := self._expected.pop(item, None):
             expected.set_exception(error)
 

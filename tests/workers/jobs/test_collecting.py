@@ -56,7 +56,7 @@ async def test_a_job_enqueued_a_moment_ago_is_followed_without_a_look() -> None:
 
 
 @in_loop
-async def test_a_thousand_ends_are_a_few_reads_and_one_watch() -> None:
+async def test_a_thousand_ends_are_a_few_reads_and_no_watch() -> None:
     client = CountingClient(LocalCluster())
     store = JobStore(client, timer=HandTimer())
     ids = await some_jobs(store, 4 * READ_ENDINGS)
@@ -66,7 +66,7 @@ async def test_a_thousand_ends_are_a_few_reads_and_one_watch() -> None:
     told = [each async for some in store.endings(ids) for each in some]
     assert sorted(number for number, _ in told) == list(range(len(ids)))
     assert all(isinstance(end, JobOutcome) for _, end in told)
-    assert (client.watches, client.reads) == (1, 4)
+    assert (client.watches, client.reads) == (0, 4)
 
 
 @in_loop

@@ -7,6 +7,7 @@ import pytest
 
 from coord import ops
 from coord.errors import Refused, Unavailable
+from coord.protocol.model import Event
 from coord.protocol.requests import TxnReply
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
@@ -235,3 +236,26 @@ async def test_a_job_that_ends_unkept_while_it_is_looked_for_keeps_nobody_waitin
         for wait in waits:
             wait.cancel()
         await asyncio.gather(*waits, return_exceptions=True)
+
+
+@pytest.mark.parametrize("together", [True, False])
+@in_loop
+async def test_a_crowd_gets_no_ending_of_the_jobs_of_others(
+    together: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    crowd, sent, wants = Crowd(), [], LocalWatch._wants
+
+    def noting(watch: LocalWatch, event: Event) -> bool:
+        sent.extend([event.kv.key] * wants(watch, event))
+        return wants(watch, event)
+
+    monkeypatch.setattr(LocalWatch, "_wants", noting)
+    new = NewJob("mail", Job("send"))
+    for _ in range(2 if together else 2 * ALONE_MAX):
+        crowd.ids += await crowd.store.enqueue_many([new] * (ALONE_MAX if together else 1))
+        await crowd.store.enqueue_many([new] * 3)
+    await crowd.wait_for(crowd.ids)
+    await crowd.end(8 * ALONE_MAX)
+    assert all(wait.done() for wait in crowd.waits)
+    assert {key.rpartition(b"/")[2].decode() for key in sent} == {it.item for it in crowd.ids}
+    assert not crowd.cluster._watches
