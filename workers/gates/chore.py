@@ -20,6 +20,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
+from coord.workers.gates.batch_news import BatchNews, Listener
 from coord.workers.gates.condition_reads import is_job_of
 from coord.workers.gates.conditions import Arrived, duration_text, leaves, timeout_ms
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
@@ -43,6 +44,7 @@ HISTORY_MAX = 100  # events stored per gate
 HISTORY_SLACK = 20  # additional events before old ones are deleted
 RECOUNT_JOBS_PER_S = 2_000  # while a batch is under way; counting the next one reads past its jobs
 _REST = "the rest of a call of enqueue_many that has waited for room"
+_BATCH_NEWS = "/"  # in place of the name of a gate
 
 log = structlog.get_logger("gates")
 
@@ -93,6 +95,7 @@ class _Keepers:
         self._places = places
         self._wakeups: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._batch_news = BatchNews(term)
 
     @property
     def tasks(self) -> tuple[asyncio.Task[None], ...]:
@@ -119,8 +122,17 @@ class _Keepers:
             log.error("invalid gate in the store", gate=name)
             return
         news = self._wakeups[name] = asyncio.Event()
-        keeper = Keeper(self._term, self._timer, self._gates, gate, kv.mod_revision, news)
-        self._tasks[name] = asyncio.create_task(keeper.run(), name=f"gate {name}")
+        keeper = Keeper(self._term, self._timer, self._gates, gate, kv.mod_revision, Listener(news))
+        self._tasks[name] = asyncio.create_task(self._keep(keeper), name=f"gate {name}")
+        if gate.rearm == "empty" and _BATCH_NEWS not in self._tasks:
+            following = self._batch_news.run(self._gates.revision)
+            self._tasks[_BATCH_NEWS] = asyncio.create_task(following, name="news for batch gates")
+
+    async def _keep(self, keeper: "Keeper") -> None:
+        if keeper.gate.rearm != "empty":
+            return await keeper.run()
+        with self._batch_news.listening(keeper.gate.queue, keeper.listener):
+            return await keeper.run()
 
     def raise_if_failed(self) -> None:
         """Raise the exception of a keeper that has ended."""
@@ -161,7 +173,7 @@ class Keeper:
         gates: a mirror of all gates.
         gate: the definition of this gate.
         set_revision: the revision of this definition.
-        news: set by the owner when one of the gate's own keys has changed.
+        listener: told by the owner of changes of the gate's own keys, and of `batch_news`.
         absent: the awaited functions of which its queue is known to have no job.
         first: the ends of the keys of the awaited jobs that run first.
         turn: whether it holds back calls that would fill its queue.
@@ -172,10 +184,15 @@ class Keeper:
     gates: Mirror
     gate: Gate
     set_revision: int
-    news: asyncio.Event
+    listener: Listener
     absent: set[Arrived] = field(factory=set)
     first: set[bytes] = field(factory=set)
     turn: _Turn = field(factory=_Turn)
+
+    @property
+    def news(self) -> asyncio.Event:
+        """Set when the gate must be read again."""
+        return self.listener.news
 
     @property
     def _places(self) -> GateKeys:
@@ -191,7 +208,7 @@ class Keeper:
         keys = watched(self._places, self.gate)
         follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
         if self.gate.rearm == "empty":
-            follows += [self._follow_deaths(revision), pass_released(self.term, self.gate.queue)]
+            follows += [pass_released(self.term, self.gate.queue)]
         elif awaited := [leaf for leaf in leaves(self.gate.condition) if isinstance(leaf, Arrived)]:
             passing = pass_released(self.term, self.gate.queue)
             follows += [self._follow_awaited(awaited, revision), passing]
@@ -214,16 +231,6 @@ class Keeper:
                     if come or event.kv.key.rpartition(b"/")[2] in self.first:
                         self.news.set()
 
-    async def _follow_deaths(self, revision: int) -> None:
-        """Look again when a job of any queue dies or is deleted: it may block an order key."""
-        errors = self.term.places.errors
-        async with self.term.client.watch(
-            errors, prefix=True, start_revision=revision + 1
-        ) as watch:
-            while True:
-                if any(b"/dead/" in event.kv.key for event in (await next_batch(watch)).events):
-                    self.news.set()
-
     async def _follow(self, key: bytes, is_prefix: bool, revision: int) -> None:
         watching = self.term.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
         async with watching as watch:
@@ -236,6 +243,7 @@ class Keeper:
         while True:
             # Before the read, so that a change during it causes another one.
             self.news.clear()
+            self.listener.has_jobs = True
             kv = self.gates.keys.get(self._places.state(self.gate.name))
             state = None if kv is None else decode(kv.value, GateState)
             wake_unix_ms = None
@@ -245,6 +253,7 @@ class Keeper:
                     wake_unix_ms = recount_unix_ms
                 else:
                     reading = await self._update(kv, state, now_unix_ms)
+                    self.listener.has_jobs = reading.ready > 0
                     wakes = (
                         reading.wake_unix_ms,
                         self._fails_unix_ms(state),

@@ -45,7 +45,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import Gate, GateKeys, GateState
 from coord.workers.gates.released import held_back
-from coord.workers.jobs.filling import CallKeys, filling_prefix, read_filling
+from coord.workers.jobs.filling import CallKeys, read_filling
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.role_fallback import if_permitted
 
@@ -217,10 +217,10 @@ class _NextBatch:
 def watched(places: GateKeys, gate: Gate) -> dict[bytes, bool]:
     """Return the keys whose changes may change the state of a gate, and whether each is a prefix.
 
-    The signals of the gate are not included.
+    The signals of the gate are not included, nor what `batch_news` follows.
     """
     own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
-    marks = (filling_prefix(places.space), CallKeys(places.space, gate.queue).calls) if own else ()
+    marks = [CallKeys(places.space, gate.queue).calls] if own else []
     return dict.fromkeys(marks, True) | {
         prefix: True
         for leaf in (*store_leaves(_as_evaluated(gate).condition), *own)
