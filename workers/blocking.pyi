@@ -161,7 +161,7 @@ class JobStore:
         quota_wait: Duration | None = ...,
         quota_wait_ms: int = ...,
     ) -> JobId:
-        """Enqueue one job, in one transaction, or two if its queue is under a limit."""
+        """Enqueue one job in one transaction; the first after its queue has got a limit takes two."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction."""
     def find(self, job_id: JobId | str) -> JobStatus | None:

@@ -145,6 +145,10 @@ RUNS = (
         "limits --base-port PORT tenants --jobs 10 --seconds 1", "all at once .*: # of 2 slots",
         {"TENANTS": 3, "IN_ALL": 2, "QUIET_JOBS": 1, "JOB_S": 0.01},
     ),
+    Run(
+        "limits --base-port PORT ratios --singles 2 --jobs 10 --turns 1",
+        "single, a wide limit: # times .* each tenant: .* # of the free rate",
+    ),
     Run("limits --base-port PORT unique", "10 jobs: # us .* again # us", {"UNIQUE_COUNTS": (10,)}),
     Run(
         "memory_restart --keys 1000 --nodes 1 --base-port PORT",

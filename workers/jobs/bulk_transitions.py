@@ -1,13 +1,24 @@
 """The most frequent steps of `transitions`, for many jobs in one operation. No I/O.
 
-The jobs of an operation have the same queue and limits. Each row is the step of one job, with the
-same condition and the same changes.
+The jobs of an operation have the same queue. Each row is the step of one job, with the same
+condition and the same changes. If their limits differ, as those of tenants do, the entries under
+the limits are not in the rows. The operation then moves all of its jobs or none.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from coord.protocol.expansion import rows_done
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Column, CompareTarget, ForEach
+from coord.protocol.requests import (
+    Column,
+    Compare,
+    CompareResult,
+    CompareTarget,
+    ForEach,
+    Reply,
+    Txn,
+    TxnReply,
+)
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
@@ -18,6 +29,11 @@ ROWS_MAX = 128
 # With these, a full operation fits into a request, also for members that need its expansion.
 ROW_VALUE_BYTES_MAX = 2048
 _LIMITS_MAX = 4
+_ENTRIES_MAX = 256  # per operation; nested lists share the limit of operations with their parents
+
+Bulk = ForEach | Txn
+RowLimits = Sequence[tuple[str, ...]]
+"""The limits of each job."""
 
 
 def can_admit_many(job: Job, kv: KeyValue) -> bool:
@@ -27,16 +43,15 @@ def can_admit_many(job: Job, kv: KeyValue) -> bool:
 
 
 def admit_many(
-    places: KeyLayout, queue: str, limits: Sequence[str], parked: Sequence[KeyValue]
-) -> ForEach:
+    places: KeyLayout, queue: str, limits: RowLimits, parked: Sequence[KeyValue]
+) -> Bulk:
     """Return `admit_if` for each parked key, without the conditions that all share."""
     at, stem = places.queue(queue), f"{queue}:".encode()
     columns = [Column(at.parked, delete=True), Column(at.ready, tuple([kv.value for kv in parked]))]
-    for limit in limits:
-        columns.append(Column(places.waiting(limit) + stem, delete=True))
-        columns.append(Column(places.admitted(limit) + stem))
     fences = tuple([kv.mod_revision for kv in parked])
-    return ForEach(tuple(columns), _items(at.parked, parked), fences, CompareTarget.MOD)
+    rows = ForEach(tuple(columns), _items(at.parked, parked), fences, CompareTarget.MOD)
+    entries = (Column(b"/waiting/" + stem, delete=True), Column(b"/admitted/" + stem))
+    return _with_entries(places, rows, limits, entries)
 
 
 def can_end_many(job: Job) -> bool:
@@ -49,20 +64,58 @@ def can_end_many(job: Job) -> bool:
 def end_many(
     places: KeyLayout,
     queue: str,
-    limits: Sequence[str],
+    limits: RowLimits,
     worker: str,
     held: Sequence[KeyValue],
     records: Sequence[bytes],
     lease: int,
-) -> ForEach:
+) -> Bulk:
     """Return `end_held` for each claimed key; without a lease, the records are not kept."""
     at, stem = places.queue(queue), f"{queue}:".encode()
     columns = [Column(at.held_by(worker), delete=True), Column(places.cancels + stem, delete=True)]
     if lease:
         columns.append(Column(at.done, tuple(records), lease))
-    columns += [Column(places.admitted(limit) + stem, delete=True) for limit in limits]
     tokens = tuple([kv.create_revision for kv in held])
-    return ForEach(tuple(columns), _items(at.held_by(worker), held), tokens)
+    rows = ForEach(tuple(columns), _items(at.held_by(worker), held), tokens)
+    return _with_entries(places, rows, limits, [Column(b"/admitted/" + stem, delete=True)])
+
+
+def moved(op: Bulk, reply: Reply) -> list[bool]:
+    """Tell for each job of an operation whether it has moved. One that has not may do so alone."""
+    if isinstance(op, ForEach):
+        return rows_done(op, reply)
+    assert isinstance(reply, TxnReply)
+    return [reply.succeeded] * len(op.compare)
+
+
+def _with_entries(
+    places: KeyLayout, rows: ForEach, limits: RowLimits, entries: Sequence[Column]
+) -> Bulk:
+    """Add the entries of the jobs; each of these prefixes follows the name of a limit."""
+    if limits.count(limits[0]) == len(limits):
+        columns = (
+            Column(places.limits + limit.encode() + each.prefix, delete=each.delete)
+            for limit in limits[0]
+            for each in entries
+        )
+        return ForEach((*rows.columns, *columns), rows.items, rows.fences, rows.target)
+    place, is_equal = rows.columns[0].prefix, CompareResult.EQUAL
+    fenced = zip(rows.items, rows.fences, strict=True)
+    fences = [Compare(place + item, rows.target, is_equal, fence) for item, fence in fenced]
+    by_row = zip(limits, rows.items, strict=True)
+    names = [(limit.encode(), item) for own, item in by_row for limit in own]
+    steps = [rows]
+    for each in entries:
+        keys = [name + each.prefix + item for name, item in names]
+        steps += _unfenced(Column(places.limits, delete=each.delete), keys)
+    return Txn(tuple(fences), tuple(steps))
+
+
+def _unfenced(column: Column, items: Sequence[bytes]) -> Iterator[ForEach]:
+    """Yield operations for keys that never have a lease, so that their fences always hold."""
+    for at in range(0, len(items), _ENTRIES_MAX):
+        some = tuple(items[at : at + _ENTRIES_MAX])
+        yield ForEach((column,), some, (0,) * len(some), CompareTarget.LEASE)
 
 
 def _has_simple_limits(job: Job) -> bool:

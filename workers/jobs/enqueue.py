@@ -59,6 +59,7 @@ CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for th
 BUILT_AT_ONCE = 32  # jobs built before other tasks of the event loop get a turn
 _TRIES_WITH_RECEIPTS = 3  # the usual obstacle is the receipt of somebody faster, and that stays
 _DROPPED_AT_ONCE = 250  # nested transactions share the limit of operations with their parent
+_MODELS_MAX = 10_000
 _OP_BYTES = 80  # of a put, beside its key and the job
 _STR = {str}
 
@@ -86,14 +87,43 @@ async def try_enqueue(site: Site, new: NewJob) -> tuple[NewJob, JobId | None]:
     Raises:
         DuplicateJob, Misuse: see `JobStore.enqueue`.
     """
-    reply = await _try(site, new, enqueuing(site, new))
+    known, move = _as_last_known(site, new)
+    reply = await _try_admitting(site, known, move) or await _try(site, known, move)
     if reply.succeeded:
         return new, made_id(new, reply.replies[0])
     limit, *unique = range_replies(reply)
-    if limit.kvs:
-        new = limited(new)
-    taken = only(unique[0]) if unique else None
-    return new, None if taken is None else await _in_place_of(site, new, taken)
+    site.limits.note_queue(new.queue, is_limited=bool(limit.kvs))
+    if not unique or (taken := only(unique[0])) is None:
+        return new, None
+    return new, await _in_place_of(site, limited(new) if limit.kvs else new, taken)
+
+
+def _as_last_known(site: Site, new: NewJob) -> tuple[NewJob, Move]:
+    """Return a job and its move, under the limit of its queue if that was last known to exist."""
+    if not site.limits.is_limited(new.queue):
+        return new, enqueuing(site, new)
+    if new.origin is None:
+        _check(new)
+    move = placing(site.places, new := limited(new), site.timer.now_unix_ms())
+    return new, Move((*move.compare, ops.exists(site.places.queue(new.queue).limit)), move.ops)
+
+
+async def _try_admitting(site: Site, new: NewJob, move: Move) -> TxnReply | None:
+    """Do what `_try` does, and admit the job if its limits have room; None if nothing was done."""
+    if not new.job.limits or (step := site.limits.admitting(new, move)) is None:
+        return None
+    try:
+        reply = await site.quotas.txn((new,), move.compare, (step,), obstacles(site, new))
+    except CoordError as error:
+        if not site.limits.give_up(error):
+            raise
+        return None
+    if not reply.succeeded:
+        return reply
+    (inner,) = reply.replies
+    assert isinstance(inner, TxnReply)
+    site.limits.learn(new, inner)
+    return TxnReply(reply.revision, True, inner.replies)
 
 
 async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
@@ -345,7 +375,7 @@ async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> 
 class _Placed(msgspec.Struct, frozen=True):
     """A job, the index of its id in the result, and how it is enqueued.
 
-    Neighbours that differ only in their arguments share a move; `value` goes into its first put.
+    Jobs that differ only in their arguments share a move; `value` goes into its first put.
     """
 
     at: int
@@ -353,6 +383,8 @@ class _Placed(msgspec.Struct, frozen=True):
     move: Move
     value: bytes
     keys_bytes: int
+    limits: tuple[str, ...]
+    """Those of the job, and that of its queue."""
 
 
 @define
@@ -392,16 +424,16 @@ class _Chunk:
 
     def as_move(self) -> Move:
         """Return the transaction, in the short form if all jobs share a move."""
-        first, last = self.placed[0], self.placed[-1]
-        if first is not last and first.move is last.move:
+        first, *others = self.placed
+        if others and all([placed.move is first.move for placed in others]):
             values = tuple([placed.value for placed in self.placed])
             return Move(first.move.compare, tuple(_repeated(first.move, values)))
         compare: dict[Compare, None] = {}
         steps: list[TxnOp] = []
         for placed in self.placed:
             compare.update(dict.fromkeys(placed.move.compare))
-            put, *entries = placed.move.ops
-            steps += (msgspec.structs.replace(put, value=placed.value), *entries)
+            put, *entries = cast("tuple[Put, ...]", placed.move.ops)
+            steps += (Put(put.key, placed.value, sequence=True), *entries)
         return Move(tuple(compare), tuple(steps))
 
     def ids(self, move: Move, reply: TxnReply) -> dict[int, JobId]:
@@ -429,9 +461,10 @@ def _repeated(move: Move, values: tuple[bytes, ...]) -> Iterator[ForEach]:
 
 
 def _place(site: Site, at: int, new: NewJob) -> _Placed:
-    move = enqueuing(site, new)
+    known, move = _as_last_known(site, new)
     puts = cast("tuple[Put, ...]", move.ops)
-    return _Placed(at, new, move, puts[0].value, sum([len(put.key) + _OP_BYTES for put in puts]))
+    keys_bytes = sum([len(put.key) + _OP_BYTES for put in puts])
+    return _Placed(at, new, move, puts[0].value, keys_bytes, known.job.limits)
 
 
 def _place_like(model: _Placed, at: int, new: NewJob) -> _Placed | None:
@@ -444,7 +477,8 @@ def _place_like(model: _Placed, at: int, new: NewJob) -> _Placed | None:
         map(type, job.args)
     ):
         return None
-    return _Placed(at, new, model.move, encode_job(job), model.keys_bytes)
+    value = encode_job(msgspec.structs.replace(job, limits=model.limits))
+    return _Placed(at, new, model.move, value, model.keys_bytes, model.limits)
 
 
 async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
@@ -473,8 +507,9 @@ class _Batch:
 
     def __init__(self, site: Site, news: Sequence[NewJob]) -> None:
         self._site = site
-        self._limited: set[str] = set()
         self._built: deque[_Chunk] = deque()
+        self._models: dict[tuple[str, ...], _Placed] = {}
+        """The last job that was checked with these limits."""
         self._waiting = RoomWait(site.timer)
         self.pending = deque(enumerate(news))
         self.marks = CallMarks(site, (new.queue for new in news))
@@ -504,9 +539,9 @@ class _Batch:
         self._waiting = RoomWait(self._site.timer)
         if not reply.succeeded:
             answers = range_replies(reply)
-            found = zip(queues, answers, strict=False)
-            if newly := {queue for queue, answer in found if answer.kvs} - self._limited:
-                self._limited |= newly
+            for queue, answer in zip(queues, answers, strict=False):
+                self._site.limits.note_queue(queue, is_limited=bool(answer.kvs))
+            if self._has_wrong_limits(move, queues):
                 self._build_again([chunk, *self._built])
                 return False
             places = self._site.places
@@ -550,25 +585,42 @@ class _Batch:
             for placed in some:
                 part.takes(placed)
 
+    def _has_wrong_limits(self, move: Move, queues: list[str]) -> bool:
+        """Tell whether a move was built before one of its queues has got or lost its limit."""
+        site, compare = self._site, set(move.compare)
+        return any(
+            wrong(site.places.queue(queue).limit) in compare
+            for queue in queues
+            for wrong in [ops.missing if site.limits.is_limited(queue) else ops.exists]
+        )
+
     def _build_again(self, chunks: list[_Chunk]) -> None:
+        self._models.clear()
         jobs = [(placed.at, placed.new) for chunk in chunks for placed in chunk.placed]
         self.pending.extendleft(reversed(jobs))
         self._built.clear()
 
     async def _fill(self) -> _Chunk:
         """Move the first pending jobs into a transaction; none if one of them is invalid."""
-        chunk, model = _Chunk(), None
+        chunk = _Chunk()
         for number, (at, new) in enumerate(self.pending):
             if number % BUILT_AT_ONCE == 0:
                 await asyncio.sleep(0)
-            known = limited(new) if new.queue in self._limited else new
-            if model is None or (placed := _place_like(model, at, known)) is None:
-                placed = model = _place(self._site, at, known)
-            if not chunk.takes(placed):
+            if not chunk.takes(self._place(at, new)):
                 break
         for _ in chunk.placed:
             self.pending.popleft()
         return chunk
+
+    def _place(self, at: int, new: NewJob) -> _Placed:
+        limits, model = new.job.limits, None
+        with suppress(TypeError):  # they are not checked yet
+            model = self._models.get(limits)
+        if model is None or (placed := _place_like(model, at, new)) is None:
+            if len(self._models) == _MODELS_MAX:
+                self._models.clear()
+            placed = self._models[limits] = _place(self._site, at, new)
+        return placed
 
     def _obstacles(self, queues: list[str], uniques: list[str]) -> list[TxnOp]:
         places = self._site.places
@@ -583,11 +635,11 @@ class _Batch:
         reached = takewhile(lambda new: new.when_taken is not WhenTaken.REJECT, blocked)
         dropped = (new for new in reached if new.when_taken is WhenTaken.KEEP)
         await _record_dropped(self._site, ((new, taken[new.job.unique]) for new in dropped))
-        one_by_one = (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
-        if len(chunk.placed) > 1 and any(it.new.when_taken in one_by_one for it in chunk.placed):
+        apart = (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
+        if len(chunk.placed) > 1 and any(it.new.when_taken in apart for it in chunk.placed):
             await self.marks.put()
         free = _Chunk()
-        joining: list[_Placed] = []
+        alone: list[_Placed] = []
         for placed in chunk.placed:
             has_it, policy = taken.get(placed.new.job.unique), placed.new.when_taken
             if has_it is None:
@@ -596,11 +648,10 @@ class _Batch:
                 raise DuplicateJob(has_it)
             elif policy is WhenTaken.KEEP:
                 self.ids[placed.at] = has_it
-            elif policy is WhenTaken.DEBOUNCE:
-                joining.append(placed)
             else:
-                await self._enqueue_alone(placed)
-        sending = map(self._enqueue_alone, joining)
+                alone.append(placed)
+        # At once, so that their transactions share round trips and entries of the log.
+        sending = map(self._enqueue_alone, alone)
         for error in filter(None, await asyncio.gather(*sending, return_exceptions=True)):
             raise error
         if free.placed:

@@ -29,6 +29,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
+    limit/NAME/pause/LEASE     it admits no job, under a lease for that time
     limit/NAME/line/SEQ        a job with this order key that has not ended   value: queue, rank
     quota/rule/NAME            how much "space" or "queue.Q" may hold     value: Quota
     quota/usage                the Usage of each queue, while the space has a quota
@@ -307,6 +308,10 @@ class KeyLayout:
     def admitted(self, limit: str) -> bytes:
         """Return the prefix of the jobs counted by a limit."""
         return self.limit(limit) + b"admitted/"
+
+    def pauses(self, limit: str) -> bytes:
+        """Return the prefix of the pauses of a limit."""
+        return self.limit(limit) + b"pause/"
 
     def line(self, limit: str) -> bytes:
         """Return the prefix of the jobs under the limit of an order key, oldest first."""

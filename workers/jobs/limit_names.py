@@ -12,9 +12,12 @@ import hashlib
 import re
 
 from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.names import BUILT_IN_LIMITS
 
 LIMIT_BYTES_MAX = 200  # of a name in UTF-8
 HEAD_BYTES_MAX = 160  # of a longer one, before its hash
+QUEUE = "queue."
+PATTERN_DOTS_MAX = 8  # each pattern that a limit could fit is a condition of its admissions
 _HASH_CHARS = 32
 
 # Listed here, because what `str.isprintable` says depends on the version of Python.
@@ -63,6 +66,14 @@ def limit_name(typed: object) -> str:
         if _size_bytes(head) <= HEAD_BYTES_MAX:
             return _escaped(head) + hashed[2]
     return name_of_text(_unescaped(typed))
+
+
+def rule_names(limit: str) -> list[str]:
+    """Return the names whose rules can apply to a limit; the first that is set does."""
+    if limit.startswith((QUEUE, *BUILT_IN_LIMITS)):
+        return [limit]
+    parts = limit.removesuffix(".*").split(".", PATTERN_DOTS_MAX)
+    return [limit, *(".".join([*parts[:count], "*"]) for count in range(len(parts) - 1, 0, -1))]
 
 
 def check_limit(name: str) -> None:

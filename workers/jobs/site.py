@@ -5,6 +5,7 @@ from attrs import field, frozen
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.direct_admission import KnownLimits
 from coord.workers.jobs.features import Features
 from coord.workers.jobs.free_slots import FreeSlots
 from coord.workers.jobs.keys import KeyLayout
@@ -24,6 +25,7 @@ class Site:
     slots: FreeSlots = field(init=False)
     features: Features = field(init=False)
     quotas: QuotaGuard = field(init=False)
+    limits: KnownLimits = field(init=False)
 
     @slots.default
     def _no_slots(self) -> FreeSlots:
@@ -36,3 +38,7 @@ class Site:
     @quotas.default
     def _no_quotas(self) -> QuotaGuard:
         return QuotaGuard(self.client, self.places, self.timer)
+
+    @limits.default
+    def _no_limits(self) -> KnownLimits:
+        return KnownLimits(self.places, self.timer)

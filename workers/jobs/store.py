@@ -82,7 +82,7 @@ class JobStore:
         quota_wait: Duration | None = None,
         quota_wait_ms: int = 0,
     ) -> JobId:
-        """Enqueue one job, in one transaction, or two if its queue is under a limit.
+        """Enqueue one job in one transaction; the first after its queue has got a limit takes two.
 
         Args:
             queue: the name of the queue, which need not exist yet.
@@ -135,7 +135,7 @@ class JobStore:
     async def wait(self, job_id: JobId | str) -> JobOutcome:
         """Wait until a job has ended, with a watch, and return its ending.
 
-        Any number of waits is cheap, because many waits for jobs of one queue share a watch.
+        Any number of waits is cheap: they share reads, and jobs of one transaction a watch.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
@@ -160,8 +160,8 @@ class JobStore:
     ) -> AsyncGenerator[list[Told], None]:
         """Wait for many jobs; yield their endings in batches, as they become known.
 
-        Jobs that have already ended cost one read per several hundred. All others share one watch
-        per queue.
+        Jobs that have already ended cost one read per several hundred. The others share a watch
+        as far as they were enqueued together.
 
         Args:
             job_ids: the jobs.

@@ -431,8 +431,20 @@ def admit(
         rules: for each limit, the revision of the rule that admits the job, 0 if there is no rule.
             The step fails if a rule was changed since.
     """
-    unchanged = [ops.modified(places.rule(limit), "==", rules[limit]) for limit in job.limits]
+    unchanged = [rule_unchanged(places, limit, rules[limit]) for limit in job.limits]
     return admit_if(places, job_id, kv, job, unchanged)
+
+
+@lru_cache(maxsize=8192)
+def rule_unchanged(places: KeyLayout, name: str, revision: int) -> Compare:
+    """Return the condition that a rule has this revision; 0 for one that is not set."""
+    return Compare(places.rule(name), CompareTarget.MOD, CompareResult.EQUAL, revision)
+
+
+@lru_cache(maxsize=1024)
+def is_open(at: QueueKeys) -> Compare:
+    """Return the condition that nothing closes a queue."""
+    return ops.missing(at.shut, prefix=True)
 
 
 PENDING = b"pending"  # in the entry of an admitted job that has a token and has not started

@@ -5,7 +5,8 @@ is closed or has no worker for them, or an older job has their order key.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.names import BUILT_IN_LIMITS
@@ -34,6 +35,7 @@ class Backlog:
         self._lines: dict[str, list[bytes]] = {}
         """The numbers of the jobs of each order key, sorted."""
         self._behind: dict[bytes, tuple[Ticket, Limits]] = {}
+        self._left: set[Ticket] | None = None
         self._unsorted: list[Ticket] = []
         """Jobs whose queue has opened or closed; the last is moved first."""
 
@@ -63,6 +65,27 @@ class Backlog:
         """Remove a job, if it is there."""
         if not self.lanes.remove(ticket):
             self._take_withheld(ticket)
+        if self._left is not None:
+            self._left.add(ticket)
+
+    def arrive(self, ticket: Ticket, limits: Iterable[str]) -> None:
+        """Add a job that the store shows as waiting."""
+        if self._left:
+            self._left.discard(ticket)
+        self.add(ticket, limits)
+
+    @contextmanager
+    def choosing(self) -> Iterator[None]:
+        """Make sure that no job stays which was chosen within a block, left, and was put back.
+
+        Without a waiting job, producers may fill a limit before the steward hears of it.
+        """
+        left: set[Ticket] = set()
+        self._left = left
+        yield
+        self._left = None
+        for ticket in left:
+            self.remove(ticket)
 
     # --- queues ---
 
@@ -78,6 +101,11 @@ class Backlog:
             moved += self.lanes.tickets_in(queue)
         self._unsorted += sorted(moved, reverse=True)
 
+    def expect(self, queue: str) -> None:
+        """Have the access to a queue read, although it may have no parked job."""
+        if queue not in self._access:
+            self.unknown[queue] = None
+
     def sort_some(self) -> bool:
         """Move some jobs into the lanes or out of them; return whether more remain to be moved."""
         for _ in range(min(STEPS_MAX, len(self._unsorted))):
@@ -88,7 +116,7 @@ class Backlog:
 
     def queues(self) -> set[str]:
         """Return the queues with jobs that are in a lane or wait for their queue."""
-        return {*self._withheld, *(queue for queue, _, _ in self.lanes.waiting())}
+        return {*self._withheld, *self.lanes.queues()}
 
     def forget(self, queue: str) -> None:
         """Forget the access to a queue that is not among `queues`."""

@@ -1,9 +1,10 @@
 """The chore for limits: admits parked jobs as soon as their limits allow it.
 
-It decides from its copy of the limits (`mirror`), in the order of `lanes`. A round
-chooses jobs, reads them, and admits each on the condition that it and its rules are unchanged. Only
-this chore fills free slots, so a limit is never exceeded at any revision. Where it is fair, it lets
-workers pass the slots of their jobs on (`permits`).
+It decides from its copy of the limits (`mirror`), in the order of `lanes`. A round chooses jobs,
+reads them, and admits each on the condition that it and its rules are unchanged. While a job waits
+for a limit, only this chore fills its free slots, so it is never exceeded at any revision. Where it
+is fair, it lets workers pass the slots of their jobs on (`permits`). While none waits, producers
+admit their own jobs (`jobs.direct_admission`).
 
 Only jobs that could start are admitted (`backlog`), and those that turn out not to are parked again
 (`revoker`). Jobs that are ready when their queue comes under a limit are parked, and parked ones
@@ -14,7 +15,7 @@ import asyncio
 import heapq
 import itertools
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache, partial
 
@@ -24,16 +25,24 @@ from coord.client import ops
 from coord.client.tasks import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, ForEach, TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
-from coord.workers.jobs.bulk_transitions import ROWS_MAX, admit_many, can_admit_many
+from coord.workers.jobs.bulk_transitions import ROWS_MAX, Bulk, admit_many, can_admit_many
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
+from coord.workers.jobs.transitions import (
+    Move,
+    admit_if,
+    into_line,
+    is_open,
+    park,
+    queue_limit,
+    rule_unchanged,
+)
 from coord.workers.limits.bucket import encode_bucket
 from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.mirror import LimitMirror
@@ -54,13 +63,16 @@ from coord.workers.steward.chore import (
 
 LIMITS_AT_ONCE = 1024  # refilled limits per round
 ROUND_JOBS = 500
-BULK_JOBS_MIN = 16  # of one lane in a round, for a transaction of their own
+BULK_JOBS_MIN = 16  # of one queue in a round, for a transaction of their own
+BULK_GUARDS_MAX = 500  # with those of one more job, they leave room for the operations
 WINDOW_MIN = 256  # keys per read before the first round
 WINDOW_MAX = 2048  # keys per read between rounds
 STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission fail
 PAGE_JOBS = 256
 _LANES = ""  # in place of a limit's name: there is something to decide
 _CHECK = "/"  # in place of a limit's name: it is time to look for jobs that are stuck
+
+_Parked = Mapping[Ticket, tuple[JobId, KeyValue, Job]]
 
 log = structlog.get_logger("steward")
 
@@ -119,7 +131,6 @@ class _Admission:
     async def run(self) -> None:
         await self._delete_old_permits()
         named = await self._mirror.read_heads(WINDOW_MIN)
-        self._access.follow(self._mirror.usage.queues())
         self._attend(named)
         try:
             await first_of(self._follow(), self._admit(), self._park())
@@ -204,7 +215,8 @@ class _Admission:
             await self._write(self._permits.revocations())
             freed = await self._prepare(with_check=_CHECK in names)
             round_ = _Round(self._term, self._mirror, self._fence, self._timer, self._access)
-            is_current = await round_.run(list(dict.fromkeys((*names, *freed))))
+            with self._mirror.backlog.choosing():
+                is_current = await round_.run(list(dict.fromkeys((*names, *freed))))
             if names != [_CHECK] and not self._mirror.lanes.is_empty:
                 self._check_later()
             for lane in round_.missed:
@@ -234,8 +246,8 @@ class _Round:
     ) -> None:
         self._term = term
         self._access, self._backlog = access, mirror.backlog
-        self._alike: dict[tuple[str, tuple[str, ...]], dict[Ticket, KeyValue]] = {}
-        """The jobs to admit in bulk, by queue and limits."""
+        self._in_bulk: dict[str, dict[Ticket, tuple[Compare, ...]]] = {}
+        """The jobs to admit in bulk, by queue, with the conditions of their admissions."""
         self._metered: dict[Ticket, tuple[str, ...]] = {}
         self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
         self._fence = fence
@@ -268,12 +280,10 @@ class _Round:
         self._schedule_refills()
         # Tokens are stored first, so that no crash lets the next steward spend them again.
         # Their steps are not merged: after a failure, they would be sent later than counted.
-        buckets, bulks = self._buckets(refilled), self._bulk_admissions()
+        buckets = self._buckets(refilled)
         make = make_moves_after if buckets else make_likely_moves
         done = await make(self._term, [*buckets, *repairs], list(moves.values()))
-        done += await make_bulk_moves(self._term, bulks)
-        sent = itertools.chain(moves, *self._alike.values())
-        refused = [ticket for ticket, is_done in zip(sent, done, strict=True) if not is_done]
+        refused = [*_not_done(moves, done), *await self._admit_in_bulk(jobs)]
         released = []
         for ticket in refused:
             job_id, _, job = jobs[ticket]
@@ -292,10 +302,10 @@ class _Round:
     def _admissions(
         self,
         chosen: Mapping[Ticket, tuple[str, ...]],
-        jobs: Mapping[Ticket, tuple[JobId, KeyValue, Job]],
+        jobs: _Parked,
         repairs: list[Move],
     ) -> dict[Ticket, Move]:
-        """Return the steps of the chosen jobs that may start, or note them in `_alike`.
+        """Return the steps of the chosen jobs that may start, or note them in `_in_bulk`.
 
         The others wait again.
         """
@@ -319,10 +329,10 @@ class _Round:
                 repairs.append(_under_queue_limit(places, job_id, kv, job))
             elif self._occupy(ticket, chosen[ticket], job, with_costs(job.limits)):
                 is_plain = access.is_open and not (has_rate(job.limits) or with_costs(job.limits))
-                if (queue, job.limits) in in_bulk and is_plain:
-                    self._alike.setdefault((queue, job.limits), {})[ticket] = kv
-                    continue
                 guards = unchanged(job.limits, queue)
+                if (queue, job.limits) in in_bulk and is_plain:
+                    self._in_bulk.setdefault(queue, {})[ticket] = guards
+                    continue
                 admit = partial(admit_if, places, job_id, kv, job, guards, gated=not access.is_open)
                 if (is_metered := has_rate(job.limits)) or ticket in self._costs:
                     with suppress(Misuse):  # a job of the maximum size has no room for the mark
@@ -332,14 +342,32 @@ class _Round:
                     moves[ticket] = admit()
         return moves
 
-    def _bulk_admissions(self) -> list[tuple[tuple[Compare, ...], ForEach]]:
-        bulks = []
-        for (queue, limits), parked in self._alike.items():
-            guards, kvs = self._unchanged(limits, queue), list(parked.values())
-            for at in range(0, len(kvs), ROWS_MAX):
-                op = admit_many(self._term.places, queue, limits, kvs[at : at + ROWS_MAX])
-                bulks.append((guards, op))
-        return bulks
+    async def _admit_in_bulk(self, jobs: _Parked) -> list[Ticket]:
+        """Admit the jobs of `_in_bulk`, alone if another is in the way; return those that fail."""
+        guards = {key: own for some in self._in_bulk.values() for key, own in some.items()}
+        bulks = [each for queue in self._in_bulk for each in self._bulks(queue, jobs)]
+        left = _not_done(guards, await make_bulk_moves(self._term, bulks))
+        alone = [admit_if(self._term.places, *jobs[each], guards[each]) for each in left]
+        return _not_done(left, await make_moves(self._term, alone))
+
+    def _bulks(self, queue: str, jobs: _Parked) -> Iterator[tuple[tuple[Compare, ...], Bulk, int]]:
+        """Yield the conditions, operations and sizes for the jobs of one queue."""
+        places, waiting = self._term.places, iter(self._in_bulk[queue].items())
+        while True:
+            guards: dict[Compare, None] = {}
+            limits: list[tuple[str, ...]] = []
+            parked: list[KeyValue] = []
+            for ticket, own in waiting:
+                _, kv, job = jobs[ticket]
+                if not limits or job.limits != limits[-1]:
+                    guards.update(dict.fromkeys(own))
+                limits.append(job.limits)
+                parked.append(kv)
+                if len(parked) == ROWS_MAX or len(guards) > BULK_GUARDS_MAX:
+                    break
+            if not parked:
+                return
+            yield tuple(guards), admit_many(places, queue, limits, parked), len(parked)
 
     def delegated(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
         """Return the conditions on which workers may admit jobs under these limits."""
@@ -433,11 +461,10 @@ class _Round:
         """Return the conditions that the copy is right about these limits, and that of a queue."""
         if queue and queue_limit(queue) not in limits:
             limits = (*limits, queue_limit(queue))
-        rules = (each for limit in limits for each in self._usage.revisions(limit).items())
-        key = self._term.places.rule
-        guards = [ops.modified(key(name), "==", revision) for name, revision in rules]
+        places, revisions = self._term.places, self._usage.revisions
+        guards = [rule_unchanged(places, *each) for limit in limits for each in revisions(limit)]
         if queue and self._access.of(queue).is_open:  # or the job would drop out of a new batch
-            guards.append(ops.missing(self._term.places.queue(queue).shut, prefix=True))
+            guards.append(is_open(places.queue(queue)))
         return (self._fence, *guards)
 
     def _buckets(self, refilled: list[str]) -> list[Move]:
@@ -461,10 +488,15 @@ class _Round:
 def _fit_for_bulk(
     jobs: Collection[tuple[JobId, KeyValue, Job]],
 ) -> set[tuple[str, tuple[str, ...]]]:
-    """Return queues and limits with many jobs, none of which would overtake as a single step."""
-    sizes = Counter([(job_id.queue, job.limits) for job_id, _, job in jobs])
+    """Return limits in queues with many jobs, none of which would overtake as a single step."""
+    sizes = Counter([job_id.queue for job_id, _, _ in jobs])
+    alike = {(job_id.queue, job.limits) for job_id, _, job in jobs}
     mixed = {(job_id.queue, job.limits) for job_id, kv, job in jobs if not can_admit_many(job, kv)}
-    return {alike for alike, size in sizes.items() if size >= BULK_JOBS_MIN} - mixed
+    return {each for each in alike - mixed if sizes[each[0]] >= BULK_JOBS_MIN}
+
+
+def _not_done(tickets: Iterable[Ticket], done: Iterable[bool]) -> list[Ticket]:
+    return [ticket for ticket, is_done in zip(tickets, done, strict=True) if not is_done]
 
 
 def _under_queue_limit(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> Move:

@@ -15,7 +15,7 @@ import heapq
 import itertools
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 
 from attrs import define, field
@@ -51,10 +51,14 @@ class _Lane:
     def count(self, ticket: Ticket, change: int) -> None:
         queue = ticket[ITEM_CHARS:]
         self.size += change
-        if count := self.queues.get(queue, 0) + change:
+        before = self.queues.get(queue, 0)
+        if count := before + change:
             self.queues[queue] = count
         else:
             del self.queues[queue]
+        if not (before and count):
+            for limit in self.limits:
+                limit.count((queue, self.priority), 1 if count else -1)
 
 
 @define(eq=False)
@@ -75,6 +79,13 @@ class _Limit:
     lanes_ever: int = 0  # also counts lanes that came and went, as those of quiet tenants do
     groups: list[_Group] = field(factory=list)  # those that wait here, by rank
     reserved_by: _Lane | None = None
+    rivals: dict[tuple[bytes, int], int] = field(factory=dict)  # lanes, by queue and priority
+
+    def count(self, rival: tuple[bytes, int], change: int) -> None:
+        if count := self.rivals.get(rival, 0) + change:
+            self.rivals[rival] = count
+        else:
+            del self.rivals[rival]
 
     def is_full_for(self, lane: _Lane, room: int) -> bool:
         is_reserved = self.reserved_by is not None and self.reserved_by.rank < lane.rank
@@ -82,9 +93,14 @@ class _Limit:
 
 
 class Lanes:
-    """All parked jobs, in the order described in the module."""
+    """All parked jobs, in the order described in the module.
+
+    Attributes:
+        touched: the limits with a new job, or whose room has changed; cleared by the reader.
+    """
 
     def __init__(self) -> None:
+        self.touched: dict[str, None] = {}
         self._lane_of: dict[Ticket, _Lane] = {}
         self._lanes: dict[LaneKey, _Lane] = {}
         self._new: dict[_Lane, None] = {}
@@ -110,11 +126,14 @@ class Lanes:
         """Return the limits of a job's lane; () if it is not there."""
         return lane.names if (lane := self._lane_of.get(ticket)) else ()
 
-    def waiting(self) -> Iterator[tuple[str, int, tuple[str, ...]]]:
-        """Yield each queue of each lane, with the rank and the limits of the lane."""
-        for lane in self._lanes.values():
-            for queue in lane.queues:
-                yield queue.decode(errors="replace"), lane.priority, lane.names
+    def queues(self) -> set[str]:
+        """Return the queues of the jobs."""
+        return {q.decode(errors="replace") for lane in self._lanes.values() for q in lane.queues}
+
+    def rivals(self, limit: str) -> list[tuple[str, int]]:
+        """Return the queues of the jobs under a limit, each with the ranks of their priorities."""
+        found = self._limits[limit].rivals if limit in self._limits else ()
+        return [(queue.decode(errors="replace"), rank) for queue, rank in found]
 
     def tickets_in(self, queue: str) -> list[Ticket]:
         """Return the jobs of a queue, and perhaps some that have left."""
@@ -154,6 +173,13 @@ class Lanes:
         lane = self._lane_of[ticket] = self._lanes.get(key) or self._open(*key)
         heapq.heappush(lane.tickets, ticket)
         lane.count(ticket, 1)
+        self.touch(lane.names)
+
+    def touch(self, names: Iterable[str]) -> None:
+        """Note limits in `touched`, as far as jobs wait for them."""
+        for name in names:
+            if name in self._limits:
+                self.touched[name] = None
 
     def remove(self, ticket: Ticket) -> bool:
         """Remove a job; return whether it was there."""
@@ -273,6 +299,7 @@ class Lanes:
             limit.lanes -= 1
             if not limit.lanes:
                 del self._limits[limit.name]
+                self.touched.pop(limit.name, None)
 
     def _join_group(self, lane: _Lane, waited: frozenset[str], at: _Limit) -> None:
         group = self._groups.get(waited)

@@ -16,7 +16,7 @@ from coord.workers.jobs.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.rule import is_pattern
-from coord.workers.limits.tickets import Ticket, ticket_of
+from coord.workers.limits.tickets import Ticket, is_ticket, queue_in, ticket_of
 from coord.workers.limits.usage import Usage
 
 
@@ -74,6 +74,7 @@ class LimitMirror:
         """Apply the events of whole revisions; return the names whose rule has changed."""
         arrived: dict[Ticket, list[str]] = {}
         woken: dict[str, None] = {}
+        filled: dict[str, None] = {}
         ruled: list[str] = []
         put = EventKind.PUT  # the members of an enum are slow to look up
         for event in events:
@@ -88,8 +89,7 @@ class LimitMirror:
                     self.backlog.remove(ticket)
             elif part == b"admitted":
                 self._count(name, job, event.kv if is_put else None)
-                if not is_put:
-                    woken[name] = None
+                (filled if is_put else woken)[name] = None
             elif part == b"line":
                 (self.backlog.enter_line if is_put else self.backlog.leave_line)(name, job)
             elif part == b"pause":
@@ -102,9 +102,10 @@ class LimitMirror:
                 concerned = self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
                 woken.update(dict.fromkeys(concerned))
         for ticket, limits in arrived.items():
-            self.backlog.add(ticket, limits)
+            self.backlog.arrive(ticket, limits)
         for name in woken:
             self.lanes.wake(name)
+        self.lanes.touch((*filled, *woken))
         return ruled
 
     def _take(self, kvs: Iterable[KeyValue]) -> list[str]:
@@ -137,7 +138,8 @@ class LimitMirror:
         if entry is None:
             usage.release(name, ticket)
         else:
-            usage.occupy(name, ticket, cost)
+            if usage.occupy(name, ticket, cost) and is_ticket(ticket):
+                self.backlog.expect(queue_in(ticket))
         if usage.set_pending(name, ticket, is_pending=is_pending):
             self.started[name] = None
 

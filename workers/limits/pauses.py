@@ -16,4 +16,4 @@ async def pause_limit(client: JobClient, places: KeyLayout, limit: str, for_ms: 
     await Features(client, places).require(Feature.LIMIT_COSTS, "the pause of a limit")
     ttl_ms = min(max(for_ms, LEASE_TTL_MS_MIN), LEASE_TTL_MS_MAX)
     lease = (await client.grant(ttl_ms=ttl_ms)).lease
-    await client.txn(success=[ops.put(places.limit(limit) + b"pause/%x" % lease, lease=lease)])
+    await client.txn(success=[ops.put(places.pauses(limit) + b"%x" % lease, lease=lease)])

@@ -7,7 +7,7 @@ one watch, which ends at its first event; then the queue is read again.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 
 from coord.client import ops
@@ -39,10 +39,6 @@ class QueueAccess:
     def is_settled(self) -> bool:
         """Whether no change is waiting for `refresh`."""
         return not self._changed
-
-    def follow(self, queues: Iterable[str]) -> None:
-        """Have `refresh` read queues although they may have no parked jobs."""
-        self._changed.update(dict.fromkeys(queues))
 
     def of(self, queue: str) -> Access:
         """Return which jobs of a queue may start, as last read."""

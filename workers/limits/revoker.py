@@ -6,6 +6,7 @@ for one of its limits.
 """
 
 import itertools
+from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from enum import IntEnum, auto
 
@@ -61,6 +62,8 @@ class Revoker:
         self._queues = queues
         self._fence = fence
         self._suspects: dict[Ticket, None] = {}
+        self._contended: dict[str, OrderedDict[str, None]] = {}
+        """By queue, the limits in which its jobs have kept others waiting when last looked at."""
         self._unclaimed_since_ms: dict[Ticket, int] = {}
         self._timeouts_ms: dict[str, int] = {}
         """Of queues whose jobs were not claimed in time. Doubling it lets slow workers get some."""
@@ -73,8 +76,11 @@ class Revoker:
     def suspect_queues(self, queues: Sequence[str]) -> None:
         """Note queues that have closed."""
         if closed := set(queues):
-            tickets = self._usage.admitted(self._usage.ruled())
-            self._suspects.update({each: None for each in tickets if queue_in(each) in closed})
+            for name in self._usage.ruled():
+                tickets = self._usage.admitted([name])
+                if own := [each for each in tickets if queue_in(each) in closed]:
+                    self._suspects.update(dict.fromkeys(own))
+                    self._lanes.touch([name])
 
     def suspect_rules(self, names: Iterable[str]) -> None:
         """Note rules that have changed."""
@@ -95,21 +101,35 @@ class Revoker:
         Returns:
             The limits that gain room, and whether to check again.
         """
-        contended = self._contended()
+        touched, self._lanes.touched = self._lanes.touched, {}
+        for name in touched:  # the others are as they were, however many there are
+            for ticket in self._in_the_way(name):
+                self._contended.setdefault(queue_in(ticket), OrderedDict())[name] = None
         since_ms, self._unclaimed_since_ms = self._unclaimed_since_ms, {}
         freed: list[str] = []
-        for queue, rivals in contended.items():
-            freed += await self._check_queue(queue, rivals, since_ms)
-        return freed, bool(contended)
+        for queue in list(self._contended):
+            if self._is_contended(queue):
+                freed += await self._check_queue(queue, since_ms)
+        return freed, bool(self._contended)
 
-    async def _check_queue(
-        self, queue: str, rivals: dict[Ticket, _Rival], since_ms: dict[Ticket, int]
-    ) -> list[str]:
+    def _is_contended(self, queue: str) -> bool:
+        """Forget the limits of a queue up to the first that is still contended; tell if one is."""
+        names = self._contended[queue]
+        while names:
+            name, _ = names.popitem(last=False)
+            if self._rivals(queue, [name]):
+                names[name] = None  # at the back, so that all are looked at in time
+                return True
+        del self._contended[queue]
+        return False
+
+    async def _check_queue(self, queue: str, since_ms: dict[Ticket, int]) -> list[str]:
         at = self._term.places.queue(queue)
         counting = [ops.get(place, prefix=True, count_only=True) for place in (at.ready, at.idle)]
         reply = await self._term.client.txn(success=counting)
         ready, idle = range_replies(reply)
-        found = await self._ready(list(rivals)) if ready.count else []
+        rivals = self._rivals(queue, self._contended[queue]) if ready.count else {}
+        found = await self._ready(list(rivals))
         barred = dict.fromkeys(filter(self._must_not_start, found))
         timed = (each for each in found if rivals[each.ticket] > _Rival.RELEASED)
         # An idle worker is about to claim them, and would not be seen to ask for them again.
@@ -128,30 +148,31 @@ class Revoker:
             self._timeouts_ms[queue] = timeout_ms
         return await self._revoke([*barred, *late])
 
-    def _contended(self) -> dict[str, dict[Ticket, _Rival]]:
-        """Return, by queue, the admitted jobs that may have to give way, and to what."""
-        rivals: dict[str, set[tuple[str, int]]] = {}
-        for queue, rank, limits in self._lanes.waiting():
-            for name in limits:
-                rivals.setdefault(name, set()).add((queue, rank))
-        found: dict[str, dict[Ticket, _Rival]] = {}
-        for name, waiting in rivals.items():
-            room = self._usage.room(name, self._timer.now_unix_ms())
-            if room is None or room > 1:  # the last slot may be reserved
-                continue
-            queues, best = {queue for queue, _ in waiting}, min(rank for _, rank in waiting)
-            for ticket in self._usage.in_the_way(name):
-                queue = queue_in(ticket)
-                if queues != {queue}:
-                    rival = _Rival.OTHER_QUEUE
-                elif best < ticket[0]:
-                    rival = _Rival.HIGHER_PRIORITY
-                elif self._queues.of(queue).releases:
-                    rival = _Rival.RELEASED
-                else:
-                    continue
-                tickets = found.setdefault(queue, {})
-                tickets[ticket] = max(rival, tickets.get(ticket, rival))
+    def _rivals(self, queue: str, limits: Iterable[str]) -> dict[Ticket, _Rival]:
+        """Return the jobs of a queue that may have to give way in these limits, and to what."""
+        found: dict[Ticket, _Rival] = {}
+        for name in limits:
+            for ticket, rival in self._in_the_way(name).items():
+                if queue_in(ticket) == queue:
+                    found[ticket] = max(rival, found.get(ticket, rival))
+        return found
+
+    def _in_the_way(self, limit: str) -> dict[Ticket, _Rival]:
+        """Return the admitted jobs of a limit that may have to give way, and to what."""
+        waiting = self._lanes.rivals(limit)
+        room = self._usage.room(limit, self._timer.now_unix_ms()) if waiting else None
+        if room is None or room > 1:  # the last slot may be reserved
+            return {}
+        queues, best = {queue for queue, _ in waiting}, min(rank for _, rank in waiting)
+        found: dict[Ticket, _Rival] = {}
+        for ticket in self._usage.in_the_way(limit):
+            queue = queue_in(ticket)
+            if queues != {queue}:
+                found[ticket] = _Rival.OTHER_QUEUE
+            elif best < ticket[0]:
+                found[ticket] = _Rival.HIGHER_PRIORITY
+            elif self._queues.of(queue).releases:
+                found[ticket] = _Rival.RELEASED
         return found
 
     async def _ready(self, tickets: Sequence[Ticket]) -> list[_Ready]:

@@ -21,15 +21,14 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, limit_name
+from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, PATTERN_DOTS_MAX, limit_name, rule_names
+from coord.workers.jobs.limit_names import QUEUE as QUEUE
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.jobs.order import width_of
 
 NUMBER_MAX = 1_000_000_000
 BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
 COST_CHARS_MAX = 200
-QUEUE = "queue."
-PATTERN_DOTS_MAX = 8  # each pattern that a limit could fit is a condition of its admissions
 _WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text
 _PLACEHOLDER = re.compile(r"\{[^\W\d]\w*\}")
 
@@ -141,14 +140,6 @@ def check_rule_name(name: object) -> str:
     if fault:
         raise error_from(ErrorCode.INVALID_OPTION, f"limit {name!r:.200}: {fault}")
     return start + "*"
-
-
-def rule_names(limit: str) -> list[str]:
-    """Return the names whose rules can apply to a limit; the first that is set does."""
-    if limit.startswith((QUEUE, *BUILT_IN_LIMITS)):
-        return [limit]
-    parts = limit.removesuffix(".*").split(".", PATTERN_DOTS_MAX)
-    return [limit, *(".".join([*parts[:count], "*"]) for count in range(len(parts) - 1, 0, -1))]
 
 
 def queue_of(limit: str) -> str | None:

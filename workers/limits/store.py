@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from attrs import evolve, frozen
 
@@ -16,9 +17,12 @@ from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.limit_names import rule_names
 from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.jobs.transitions import read_admission
 from coord.workers.limits.bucket import Bucket, decode_bucket
 from coord.workers.limits.fifo import Line, order
 from coord.workers.limits.kind import LimitKind
@@ -28,13 +32,13 @@ from coord.workers.limits.rule import (
     check_rule_name,
     queue_of,
     rule_for,
-    rule_names,
     stored_rule,
 )
-from coord.workers.limits.usage import bucket_of, room_of
+from coord.workers.limits.usage import bucket_of, capacity, room_of
 from coord.workers.reconcile.reconciler import collect
 
 LIMITS_MAX = 160  # per read
+ENTRIES_MAX = 10_000  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
 
 
@@ -53,6 +57,7 @@ class LimitView:
         set_user: the user who set its rule; "" if unknown.
         pattern: the pattern from which it has its rule, such as "tenant.*"; "" if from none.
         is_paused: whether a job has paused it.
+        units: how much the admitted jobs cost together; None unless its rule has a cost.
     """
 
     name: str
@@ -65,11 +70,19 @@ class LimitView:
     set_user: str = ""
     pattern: str = ""
     is_paused: bool = False
+    units: int | None = None
 
     @property
     def room(self) -> int | None:
-        """How many more jobs it admits now; None for any number."""
-        return 0 if self.is_paused else room_of(self.rule, self.admitted, self.bucket)
+        """How many more jobs it admits now, or units with a cost; None for any number."""
+        used = self.admitted if self.units is None else self.units
+        return 0 if self.is_paused else room_of(self.rule, used, self.bucket)
+
+    @property
+    def admitted_text(self) -> str:
+        """Its admitted jobs in words, with their cost."""
+        cost = f" ({self.units} {self.rule.cost})" if self.rule and self.rule.cost else ""
+        return f"{self.admitted} admitted{cost}"
 
     @property
     def rule_text(self) -> str:
@@ -113,7 +126,7 @@ async def read_limits(
                     limit=windows[name],
                     count_only=not windows[name],
                 ),
-                ops.get(places.limit(name) + b"pause/", prefix=True, count_only=True),
+                ops.get(places.pauses(name), prefix=True, count_only=True),
             ]
         reply = await client.txn(success=reads)
         answers = iter(reply.replies)
@@ -126,7 +139,21 @@ async def read_limits(
                 kvs += await _of_other_queues(client, waiting_at, kvs[-1].key, windows[name])
             view = _view(places, name, (rule, bucket, admitted, waiting), kvs, now_unix_ms)
             views[name] = evolve(view, is_paused=pauses.count > 0)
-    return views
+    costly = [view for view in views.values() if view.rule and view.rule.cost]
+    units = await with_each(costly, partial(_units, client, places))
+    return views | {it.name: evolve(it, units=own) for it, own in zip(costly, units, strict=True)}
+
+
+async def _units(client: JobClient, places: KeyLayout, view: LimitView) -> int:
+    """Return how much the admitted jobs of a limit cost, a moment after they were counted."""
+    units, start = 0, places.admitted(view.name)
+    end, more = ops.prefix_end(start), view.admitted > 0
+    while more:
+        page = await client.get(start, range_end=end, limit=ENTRIES_MAX)
+        units += sum(read_admission(kv.value)[1] for kv in page.kvs)
+        if more := page.more:
+            start = ops.key_after(page.kvs[-1].key)
+    return units
 
 
 async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
@@ -222,15 +249,24 @@ class LimitStatus:
         limit: its current state.
         ahead: number of jobs of the same queue that wait for it and are older or more urgent.
             Those with other limits take turns with this one, so it may start before them.
+        cost: how many units of the limit the job takes; 1 unless its rule has a cost.
     """
 
     limit: LimitView
     ahead: int
+    cost: int = 1
 
     @property
     def is_full(self) -> bool:
-        """Whether this limit admits no job now."""
-        return self.limit.room == 0
+        """Whether this limit has no room for the job now."""
+        room, rule = self.limit.room, self.limit.rule
+        return room is not None and room < (min(self.cost, capacity(rule)) if rule else 1)
+
+    @property
+    def counts_text(self) -> str:
+        """The admitted jobs of the limit in words, and what the job costs."""
+        own = "" if self.limit.units is None else f", this job costs {self.cost}"
+        return self.limit.admitted_text + own
 
 
 class LimitStore:
@@ -307,7 +343,8 @@ class LimitStore:
         views = await self._views(job.limits)
         ahead = await asyncio.gather(*(self._ahead(limit, job_id) for limit in job.limits))
         return tuple(
-            LimitStatus(views[limit], count) for limit, count in zip(job.limits, ahead, strict=True)
+            LimitStatus(view, count, (view.rule.cost_of(job) if view.rule else 1) or 1)
+            for view, count in zip(map(views.__getitem__, job.limits), ahead, strict=True)
         )
 
     async def _views(self, names: Sequence[str]) -> dict[str, LimitView]:

@@ -1,14 +1,17 @@
 """How much of each limit is in use, as the steward counts it. No I/O.
 
-Only the steward fills free slots, and it counts each job before it sends the step. It hears a
-little later of ended jobs, and of slots that workers have passed on. Its counts can thus be too
-high for a moment, but are never too low.
+While a job waits for a limit, only the steward fills its free slots, and it counts each job before
+it sends the step. It hears a little later of ended jobs, and of slots that workers have passed on.
+Of jobs that producers have admitted, it hears before it hears of a waiting one. The counts by which
+it decides can thus be too high for a moment, but are never too low.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache, partial
 
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.limit_names import rule_names
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.limits.bucket import (
     Bucket,
@@ -24,10 +27,11 @@ from coord.workers.limits.rule import (
     StoredRule,
     is_pattern,
     rule_for,
-    rule_names,
     stored_rule,
 )
 from coord.workers.limits.tickets import Ticket, is_ticket, queue_in
+
+REMEMBERED_MAX = 8192  # limits whose rule is not looked up again
 
 
 def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | None:
@@ -42,7 +46,7 @@ def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | N
     return min(rooms)
 
 
-def _capacity(rule: Limit) -> int:
+def capacity(rule: Limit) -> int:
     """Return the most room that a limit can have."""
     return min(filter(None, (rule.concurrency, rule.rate and rule.burst_max)))
 
@@ -71,6 +75,9 @@ class Usage:
 
     def __init__(self) -> None:
         self._rules: dict[str, StoredRule] = {}
+        self._rule_of = lru_cache(REMEMBERED_MAX)(partial(rule_for, rules=self._rules))
+        self.revisions = lru_cache(REMEMBERED_MAX)(self._revisions)
+        """Returns each rule that could apply to a limit, with its revision; 0 if it is not set."""
         self._admitted: dict[str, set[Ticket]] = {}
         self._promised: set[tuple[str, Ticket]] = set()
         """Those of the admitted jobs that the store has not shown yet."""
@@ -88,6 +95,8 @@ class Usage:
 
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Note the key of a rule; None if it was removed, and its bucket with it."""
+        self._rule_of.cache_clear()
+        self.revisions.cache_clear()
         self._needs.clear()
         self._last_costs.clear()
         if kv is None:
@@ -108,10 +117,9 @@ class Usage:
         """Note a bucket that was stored at a revision."""
         self._buckets[limit] = (bucket, revision)
 
-    def revisions(self, limit: str) -> dict[str, int]:
-        """Return the revision of each rule that could apply to a limit; 0 if it is not set."""
-        rules = self._rules
-        return {name: rules[name].revision if name in rules else 0 for name in rule_names(limit)}
+    def _revisions(self, limit: str) -> tuple[tuple[str, int], ...]:
+        rules, names = self._rules, rule_names(limit)
+        return tuple([(name, rules[name].revision if name in rules else 0) for name in names])
 
     def room(self, limit: str, now_unix_ms: int) -> int | None:
         """Return how many more jobs a limit admits; None for any number."""
@@ -125,12 +133,12 @@ class Usage:
 
     def has_cost(self, limit: str) -> bool:
         """Tell whether a limit counts units, of which a job may take several."""
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         return rule is not None and bool(rule.cost)
 
     def cost(self, limit: str, job: Job) -> int | None:
         """Return how many units of a limit a job takes; None if it does not say."""
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         return 1 if rule is None else rule.cost_of(job)
 
     def fits(self, limit: str, ticket: Ticket, cost: int, room: int) -> bool:
@@ -138,9 +146,9 @@ class Usage:
 
         A job that costs more than the limit ever has fits when the limit has all its room.
         """
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         assert rule is not None
-        self._last_costs[limit] = need = min(cost, _capacity(rule))
+        self._last_costs[limit] = need = min(cost, capacity(rule))
         if need <= room:
             self._needs.pop(limit, None)
         else:
@@ -159,25 +167,27 @@ class Usage:
         return self._needs[limit][1] if limit in self._needs else 0
 
     def _units(self, limit: str, among: dict[str, set[Ticket]]) -> int:
-        tickets, costs = among.get(limit, ()), self._costs.get(limit, {})
+        tickets, costs = among.get(limit, ()), self._costs.get(limit)
+        if not costs:
+            return len(tickets)
         return len(tickets) + sum(cost - 1 for ticket, cost in costs.items() if ticket in tickets)
 
     # --- counting ---
 
     def has_rule(self, limit: str) -> bool:
         """Tell whether a rule applies to a limit."""
-        return rule_for(limit, self._rules).rule is not None
+        return self._rule_of(limit).rule is not None
 
     def has_rate(self, limit: str) -> bool:
         """Tell whether a rule with a rate applies to a limit."""
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         return rule is not None and rule.rate > 0
 
     def forbids(self, limit: str, admitted_revision: int) -> bool:
         """Tell whether a rule that was set after a job's admission may not let it start now."""
         if limit in self._pauses:
             return True
-        stored = rule_for(limit, self._rules)
+        stored = self._rule_of(limit)
         if stored.rule is None or stored.revision <= admitted_revision:
             return False
         return (
@@ -200,7 +210,7 @@ class Usage:
 
     def in_the_way(self, limit: str) -> Iterable[Ticket]:
         """Return the admitted jobs that may keep a limit from admitting others."""
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         if rule is not None and rule.concurrency:
             return self.admitted([limit])
         return filter(is_ticket, sorted(self._pending.get(limit, ())))
@@ -212,12 +222,12 @@ class Usage:
 
     def is_just_full(self, limit: str, slots_max: int) -> bool:
         """Tell whether a limit of at most so many slots counts exactly one job for each."""
-        rule, count = rule_for(limit, self._rules).rule, len(self._admitted.get(limit, ()))
+        rule, count = self._rule_of(limit).rule, len(self._admitted.get(limit, ()))
         return rule is not None and 0 < rule.concurrency == count <= slots_max
 
     def can_pass_on(self, limit: str) -> bool:
         """Tell whether a job may take the slot of another: no token is needed, none is too many."""
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         count = len(self._admitted.get(limit, ()))
         is_free = rule is None or (not (rule.rate or rule.cost) and count <= rule.concurrency)
         return is_free and limit not in self._pauses
@@ -235,12 +245,15 @@ class Usage:
             del self._pending[limit]
         return True
 
-    def occupy(self, limit: str, ticket: Ticket, cost: int = 1) -> None:
-        """Count a job that the store shows as admitted."""
+    def occupy(self, limit: str, ticket: Ticket, cost: int = 1) -> bool:
+        """Count a job that the store shows as admitted; return whether it was not counted yet."""
         if cost > 1:
             self._costs.setdefault(limit, {})[ticket] = cost
-        self._admitted.setdefault(limit, set()).add(ticket)
+        admitted = self._admitted.setdefault(limit, set())
+        is_new = ticket not in admitted
+        admitted.add(ticket)
         self._promised.discard((limit, ticket))
+        return is_new
 
     def promise(self, limit: str, ticket: Ticket, cost: int = 1) -> None:
         """Count a job that is about to be admitted."""
@@ -293,7 +306,7 @@ class Usage:
         """Return the token of a job that has not started; give its ticket if it was metered."""
         if metered is not None:
             self.set_pending(limit, metered, is_pending=False)
-        rule = rule_for(limit, self._rules).rule
+        rule = self._rule_of(limit).rule
         if rule is not None and limit in self._buckets:
             bucket, revision = self._buckets[limit]
             pending = max(0, bucket.pending - cost * (metered is not None))
@@ -337,11 +350,12 @@ class Usage:
         return self._buckets.pop(limit, None) is not None
 
     def _rate(self, limit: str, now_unix_ms: int) -> tuple[StoredRule, Bucket | None]:
-        stored = rule_for(limit, self._rules)
+        stored = self._rule_of(limit)
+        if stored.rule is None or not stored.rule.rate:
+            return stored, None
         kept, revision = self._buckets.get(limit, (None, 0))
         bucket = bucket_of(stored, kept, revision, now_unix_ms)
-        if stored.rule is None or bucket is None:
-            return stored, None
+        assert bucket is not None
         if bucket.pending != (pending := self._units(limit, self._pending)):
             bucket = with_pending(stored.rule, bucket, pending)
             self._unsaved.add(limit)

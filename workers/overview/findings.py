@@ -228,7 +228,8 @@ def _limits(facts: Facts) -> Iterator[Finding]:
             continue
         about = f"limit {limit.name}"
         if about in facts.unmoved and not any_full:
-            passes = "has no rule" if room is None else f"would admit {room} more jobs"
+            what = limit.rule.cost if limit.rule and limit.rule.cost else "jobs"
+            passes = "has no rule" if room is None else f"would admit {room} more {what}"
             yield warning(about, f"{passes}, and {waiting} wait for it")
         elif room == 0:
             yield note(about, f"is full; {waiting} jobs wait for it")

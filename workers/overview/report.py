@@ -74,6 +74,7 @@ def document(
                 "name": limit.name,
                 "rule": None if limit.rule is None else msgspec.to_builtins(limit.rule),
                 "admitted": limit.admitted,
+                **({} if limit.units is None else {"units": limit.units}),
                 "waiting": limit.waiting_count,
                 "room": limit.room,
             }

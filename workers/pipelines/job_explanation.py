@@ -205,9 +205,10 @@ def _limit(standing: LimitStatus) -> Reason:
     rule = "no rule" if limit.rule is None else str(limit.rule)
     target = 0 if limit.rule is None else limit.rule.concurrency
     full = "is full" if standing.is_full else "has room"
-    words = f"limit {limit.name} ({rule}) {full}: {limit.admitted} admitted"
+    words = f"limit {limit.name} ({rule}) {full}: {standing.counts_text}"
     words += f", {standing.ahead} of its queue before it"
-    return Reason("limit", words, limit.admitted, target, limit.name)
+    used = limit.admitted if limit.units is None else limit.units
+    return Reason("limit", words, used, target, limit.name)
 
 
 async def _queue(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason]:

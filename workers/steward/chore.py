@@ -12,15 +12,15 @@ from attrs import field, frozen
 
 from coord.client.tasks import first_of
 from coord.old_names.renamed import add_old_names
-from coord.protocol.expansion import rows_done
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, ForEach, Put, Txn, TxnOp, TxnReply
+from coord.protocol.requests import Compare, Put, Txn, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.bulk_transitions import Bulk, moved
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.transitions import Move
@@ -159,19 +159,19 @@ async def make_likely_moves(
 
 
 async def make_bulk_moves(
-    term: Tenure, bulks: Sequence[tuple[tuple[Compare, ...], ForEach]]
+    term: Tenure, bulks: Sequence[tuple[tuple[Compare, ...], Bulk, int]]
 ) -> list[bool]:
-    """Do what `make_moves` does for the rows of operations, each with conditions for all rows."""
+    """Do what `make_moves` does for the jobs of operations, given their conditions and sizes."""
 
-    async def send_rows(compare: tuple[Compare, ...], op: ForEach) -> list[bool]:
+    async def send_rows(compare: tuple[Compare, ...], op: Bulk, size: int) -> list[bool]:
         reply = await term.client.txn([term.guard()], [Txn(compare, (op,))])
         if not reply.succeeded:
             raise NotLeader
         (inner,) = reply.replies
         assert isinstance(inner, TxnReply)
-        return rows_done(op, inner.replies[0]) if inner.succeeded else [False] * op.rows
+        return moved(op, inner.replies[0]) if inner.succeeded else [False] * size
 
-    return await _joined([send_rows(compare, op) for compare, op in bulks])
+    return await _joined([send_rows(*each) for each in bulks])
 
 
 def _groups(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:

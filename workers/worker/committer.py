@@ -21,14 +21,14 @@ from attrs import define, evolve
 from coord.client.tasks import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
-from coord.protocol.expansion import expansion_bytes, rows_done
-from coord.protocol.requests import ForEach, Reply, Txn, TxnOp
+from coord.protocol.expansion import expansion_bytes
+from coord.protocol.requests import Reply, Txn, TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.bulk_transitions import ROWS_MIN, end_many
+from coord.workers.jobs.bulk_transitions import ROWS_MIN, Bulk, end_many, moved
 from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.keys import KeyLayout
@@ -294,32 +294,34 @@ class Committer:
         replies = iter(reply.replies)
         results = list(filter(None, map(self._on_reply, singles, replies)))
         for op, some in bulks:
-            results += self._on_rows(some, rows_done(op, next(replies)))
+            results += self._on_rows(some, moved(op, next(replies)))
         if results:
             self._owner.on_settled(results)
         hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in singles)
         for source, limit in batch.claims:
             self._owner.on_fetched(source, source.claimed(next(replies), limit, hides=hides))
 
-    async def _bulk_steps(self, entries: list[_Entry]) -> list[tuple[ForEach, dict[_Entry, bytes]]]:
+    async def _bulk_steps(self, entries: list[_Entry]) -> list[tuple[Bulk, dict[_Entry, bytes]]]:
         """Return steps that each end many jobs, with the verdicts and records of their rows."""
         if len(entries) < ROWS_MIN:
             return []
         wants_success = cache(self._wants_success)
-        alike: defaultdict[tuple[str, tuple[str, ...], int], dict[_Entry, bytes]] = defaultdict(
-            dict
-        )
+        alike: defaultdict[tuple[str, bool, int], dict[_Entry, bytes]] = defaultdict(dict)
+        handover = self._handover if self._handover and self._handover.is_permitted else None
         for entry in entries:
             held, job = entry.held, entry.held.job
             if entry.is_fenced_out or wants_success(job.name):
                 continue
+            if handover and job.limits and handover.has_permit(job.limits):
+                continue
             if (record := bulk_record(held, entry.verdict)) is not None:
-                alike[held.id.queue, job.limits, job.result_ttl_ms][entry] = record
+                alike[held.id.queue, bool(job.limits), job.result_ttl_ms][entry] = record
         bulks = []
-        for (queue, limits, kept_ms), rows in alike.items():
-            if len(rows) >= ROWS_MIN and not (self._handover and self._handover.has_permit(limits)):
+        for (queue, _, kept_ms), rows in alike.items():
+            if len(rows) >= ROWS_MIN:
                 lease = await self._leases.lease_for(kept_ms, len(rows)) if kept_ms else 0
                 kvs, records = [entry.held.kv for entry in rows], list(rows.values())
+                limits = [entry.held.job.limits for entry in rows]
                 op = end_many(self._places, queue, limits, self._worker, kvs, records, lease)
                 bulks.append((op, rows))
         return bulks

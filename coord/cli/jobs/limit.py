@@ -16,6 +16,7 @@ from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
 
 COLUMNS = ("limit", "at once", "rate", "per s", "burst", "admitted", "waiting", "rule of")
+COST_COLUMNS = ("cost", "units")
 NUMBER = click.IntRange(1, NUMBER_MAX)
 
 
@@ -154,8 +155,9 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     if form is Format.JSON:
         print_json([_status_json(status) for status in standings])
     elif form is Format.TABLE:
-        columns = ("limit", "rule", "full", "admitted", "ahead")
-        print_table(columns, [tuple(_status_json(each).values()) for each in standings])
+        rows = [_status_json(each) for each in standings]
+        columns = tuple(max(rows, key=len))
+        print_table(columns, [tuple(row.get(each, "") for each in columns) for row in rows])
     else:
         for status in standings:
             click.echo(_sentence(status))
@@ -173,10 +175,11 @@ def _print(views: Sequence[LimitView], form: Format) -> None:
     if form is Format.JSON:
         print_json([_view_json(view) for view in views])
     elif form is Format.TABLE:
-        print_table(COLUMNS, [_row(view) for view in views])
+        columns = COLUMNS + COST_COLUMNS * any(view.units is not None for view in views)
+        print_table(columns, [_row(view)[: len(columns)] for view in views])
     else:
         for view in views:
-            counts = f"{view.admitted} admitted, {view.waiting_count} waiting"
+            counts = f"{view.admitted_text}, {view.waiting_count} waiting"
             user = f", set by user {view.set_user}" if view.set_user else ""
             click.echo(f"{view.name}: {view.rule_text}{user}; {counts}")
 
@@ -192,6 +195,8 @@ def _row(view: LimitView) -> tuple[object, ...]:
         view.admitted,
         view.waiting_count,
         view.pattern,
+        rule.cost,
+        "" if view.units is None else view.units,
     )
 
 
@@ -203,7 +208,7 @@ def _view_json(view: LimitView) -> dict[str, object]:
         "rate": rule.rate or None if rule else None,
         "period_ms": rule.period_ms if rule and rule.rate else None,
         "burst": rule.burst_max if rule and rule.rate else None,
-        **({"cost": rule.cost} if rule and rule.cost else {}),
+        **({"cost": rule.cost, "units": view.units} if rule and rule.cost else {}),
         **({"paused": True} if view.is_paused else {}),
         "admitted": view.admitted,
         "waiting": view.waiting_count,
@@ -220,11 +225,12 @@ def _status_json(status: LimitStatus) -> dict[str, object]:
         "full": status.is_full,
         "admitted": view.admitted,
         "ahead": status.ahead,
+        **({} if view.units is None else {"cost": status.cost, "units": view.units}),
     }
 
 
 def _sentence(status: LimitStatus) -> str:
     view = status.limit
     state = "full" if status.is_full else "has free slots"
-    counts = f"{view.admitted} admitted, {status.ahead} ahead"
+    counts = f"{status.counts_text}, {status.ahead} ahead"
     return f"{view.name} ({view.rule_text}): {state}, {counts}"

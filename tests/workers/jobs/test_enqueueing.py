@@ -1,5 +1,7 @@
 """Enqueuing: where a job goes, and what a taken key or a limit does to it."""
 
+from typing import Any
+
 import msgspec
 import pytest
 
@@ -7,7 +9,7 @@ from coord import ops
 from coord.errors import CoordError, MaybeDone, Misuse
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Txn
-from coord.testing.local import LocalCluster, in_loop
+from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Limit, LimitStore
 from coord.workers.errors import BadArguments, DuplicateJob
 from coord.workers.jobs.job import Job, JobId
@@ -307,3 +309,35 @@ async def test_a_job_is_replaced_also_in_a_queue_under_a_limit() -> None:
     await LimitStore(store.client).set("queue.q", Limit(1))
     ids = [await store.enqueue("q", Job("f", unique="k"), 4, WhenTaken.REPLACE) for _ in "12"]
     assert [found.id async for found in store.every("q", State.PARKED)] == ids[1:]
+
+
+@in_loop
+async def test_many_jobs_replace_others_in_a_few_round_trips_and_in_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    store = store_of(LocalCluster())
+    news = [NewJob("mail", unique(f"u{n}"), when_taken=WhenTaken.REPLACE) for n in range(100)]
+    old, txn, round_trips = await store.enqueue_many(news), store.client.txn, [0]
+
+    async def slow(*args: Any, **options: Any) -> Any:
+        sent_in = round_trips[0]
+        await settle(20)
+        round_trips[0] = sent_in + 1
+        return await txn(*args, **options)
+
+    monkeypatch.setattr(store.client, "txn", slow)
+    new = await store.enqueue_many(news)
+    monkeypatch.undo()
+    assert round_trips[0] <= 6
+    assert [found.id async for found in store.every("mail", State.READY)] == new
+    assert {await state_of(store, each) for each in old} == {State.CANCELLED}
+
+
+@in_loop
+async def test_jobs_whose_limits_take_turns_each_keep_their_own() -> None:
+    store = store_of(LocalCluster())
+    jobs = [Job("send", {"n": n}, limits=(f"t.{n % 3}",)) for n in range(10)]
+    ids = await store.enqueue_many(NewJob("mail", job) for job in jobs)
+    assert [found.job async for found in store.every("mail", State.PARKED)] == jobs
+    entries = (await store.client.get(store.places.waiting("t.1"), prefix=True)).kvs
+    assert [kv.key.rpartition(b"/")[2] for kv in entries] == [it.encode() for it in ids[1::3]]

@@ -20,6 +20,7 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
 from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import end_waiting
@@ -342,7 +343,7 @@ async def test_a_dead_job_that_blocks_its_order_key_is_an_error_and_its_limit_is
 async def test_parked_jobs_of_a_queue_that_is_closed_or_has_no_worker_are_told_as_such() -> None:
     patient = await _well()
     for queue in ("q", "unserved"):
-        await patient.store.enqueue(queue, Job("f", limits=("disk",)))
+        await patient.store.enqueue_many([NewJob(queue, Job("f", limits=("disk",)))])
     await patient.store.pause("q")
     assert await patient.told() == [
         "error queue unserved: 1 job is parked, and no living worker runs this queue",

@@ -124,6 +124,7 @@ def _limit(view: LimitView) -> dict[str, Any]:
         "text": str(view.rule or "no rule"),
         "pattern": view.pattern,
         "admitted": view.admitted,
+        **({} if view.units is None else {"units": view.units}),
         "waiting": view.waiting_count,
         "full": view.room == 0,
     }

@@ -99,3 +99,18 @@ def test_a_limit_is_named_by_any_text_and_listed_safely(coord_command: JobComman
     assert coord_command("limit", "explain", job_id).stdout.startswith(f"{shown} (1 at once)")
     assert shown in coord_command("limit", "list").stdout
     assert coord_command("limit", "remove", shown).stdout == f"limit {shown} is removed\n"
+
+
+def test_a_limit_with_a_cost_shows_its_units_and_the_cost_of_a_job(
+    coord_command: JobCommands,
+) -> None:
+    coord_command("limit", "set", "gpu", "--concurrency", "24", "--cost", "gigabytes")
+    store, job = coord_command.store, Job("f", {"gigabytes": 8}, limits=("gpu",))
+    asyncio.run(store.client.put(store.places.admitted("gpu") + b"mail:5" + b"0" * 20, "20"))
+    job_id = str(asyncio.run(store.enqueue("mail", job)))
+    (row,) = json.loads(coord_command("limit", "list", "-w", "json").output)
+    assert (row["cost"], row["admitted"], row["units"]) == ("gigabytes", 1, 20)
+    assert {"gigabytes", "20"} <= set(coord_command("limit", "list").output.split())
+    said = "full, 1 admitted (20 gigabytes), this job costs 8, 0 ahead"
+    assert said in coord_command("limit", "explain", job_id).output
+    assert "cost" in coord_command("limit", "explain", job_id, "-w", "table").output.lower()

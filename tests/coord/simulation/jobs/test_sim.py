@@ -81,7 +81,8 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
         return Move((), end_held(*args).ops)
 
     def end_rows(*args: Any) -> ForEach:
-        honest = end_many(*args)  # a row is fenced by the key in its first column
+        honest: Any = end_many(*args)  # a row is fenced by the key in its first column
+        honest = honest if isinstance(honest, ForEach) else honest.success[0]
         columns = (Column(b"never/", delete=True), *honest.columns)
         return ForEach(columns, honest.items, (0,) * len(honest.items))
 
