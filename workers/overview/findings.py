@@ -150,7 +150,7 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
         yield warning(about, f"{waits}, though {free_slots(overview, queue)} slots are free")
     elif ready and oldest_ms > WAITED_MS:
         yield note(about, waits)
-    if view.suspended:
+    if view.suspended and not facts.flows:  # which name them by cause, but quick facts lack
         text = f"{_jobs(view.suspended)} suspended until a fix or a decision; see coord errors"
         yield warning(about, text)
     yield from map(_blocking, queue.blocked)

@@ -153,9 +153,9 @@ def test_a_suspended_job_is_shown_and_resolved(coord_command: Any) -> None:
         assert "is suspended: " in coord_command("job", "show", handle.id).stdout
         assert "suspended at test_job_flows.py:" in coord_command("job", "list").stdout
         assert json.loads(coord_command("job", "list", "-w", "json").stdout)[0]["is_suspended"]
-        assert (
-            f"order is suspended; see coord job show {handle.id}" in coord_command("doctor").stdout
-        )
+        said = coord_command("doctor").stdout
+        assert f"order is suspended; see coord job show {handle.id}" in said
+        assert said.count("suspended") == 1
         assert "ready" in coord_command("job", "retry", handle.id).stdout
         assert coord_command("job", "resolve", handle.id, "same").exit_code == 0
         assert handle.result() == 1
