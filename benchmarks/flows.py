@@ -189,20 +189,6 @@ class Bench:
         used = (f"{cpu_seconds(pids) - s:.2f}" for pids, s in zip(groups, before, strict=True))
         say(f"{what}: s; CPU of workers, members", f"{took_s:.2f}; {', '.join(used)}")
 
-    def chat(self) -> None:
-        def until_asleep(handle: Any, times: int) -> None:
-            self.until(lambda: (job := handle.status().job) is not None and job.snoozes >= times)
-
-        for count in (MANY // 100, 3 * MANY // 100, MANY // 10):
-            until_asleep(handle := jobs.chat.enqueue(count), 1)
-            before_s = cpu_seconds(self.worker_pids())
-            for turn in range(10):
-                handle.signal("turn", True)
-                until_asleep(handle, turn + 2)
-            turn_ms = 100 * (cpu_seconds(self.worker_pids()) - before_s)
-            say(f"a turn of a chat after {count:,} messages: ms of CPU", f"{turn_ms:.0f}")
-            handle.signal("turn", False)
-
     def check(self) -> None:
         for count in (MANY // 10, MANY):
             more = range(self.keys("queue/loop/later/"), count)
@@ -259,7 +245,6 @@ PARTS = (
     "kit",
     "cpu",
     "fan_out",
-    "chat",
     "check",
     "stream",
 )

@@ -2,7 +2,6 @@
 
 import os
 import time
-from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from coord.workers import App, AsyncFlow, Backoff, Flow
@@ -98,24 +97,6 @@ def talker(flow: Flow, count: int) -> None:
 def talk(flow: Flow, count: int) -> None:
     for _ in range(count):
         flow.emit("token ")
-
-
-@dataclass
-class Message:
-    role: str
-    text: str
-
-
-def reply(messages: list[Message]) -> Message:
-    return Message("assistant", f"{len(messages):1000}")
-
-
-@app.job(result_ttl_ms=600_000)
-def chat(flow: Flow, count: int) -> None:
-    """Pass the growing list of messages to each step; after `count` of them, wait for each turn."""
-    messages: list[Message] = []
-    while len(messages) < count or flow.wait("turn", bool):
-        messages.append(flow.step(reply, messages))
 
 
 @app.job(queue="loop")

@@ -125,6 +125,10 @@ RUNS = (
         {"MANY": 10, "FUNCTIONS": 10, "SIGNALS": 3, "TURNS": 1, "FAN_OUTS": (6,), "SLEEP_S": 10},
     ),
     Run(
+        "flows_releases --turns 1 --commit HEAD", "after 3 messages: ms . . # .* of the turns: #",
+        {"FUNCTIONS": 30, "SLEEPERS": 5, "MESSAGES": (3,)}, needs=("git", "import pydantic"),
+    ),
+    Run(
         "gateway_cpu --rounds 1 --reads 200 --base-port PORT", "members # µs .* ratio #",
         needs=ETCD,
     ),
@@ -197,6 +201,7 @@ STARTED_BY = {
     "checkout_loads": "compare_checkouts",
     "fleet_run": "fleet",
     "flows_dbos": "flows",
+    "flows_releases_app": "flows_releases",
     "holder": "holder_faults",
     "recipe_load": "compare_recipes",
 }
