@@ -4,29 +4,27 @@ import asyncio
 import contextvars
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from datetime import datetime
 from functools import partial
-from typing import Any, ParamSpec, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, get_args, overload
 
 from attrs import frozen
 
-from coord.aliases import Duration
 from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration
 from coord.workers.app.handle import JobResult
-from coord.workers.errors import UnknownJob
-from coord.workers.flows import asyncio_hooks, deadlines
-from coord.workers.flows.base import PLAIN, Choice, FlowBase, in_step, inspector_here
+from coord.workers.flows import asyncio_hooks
+from coord.workers.flows.base import PLAIN, FlowBase, inspector_here
 from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.flow import within_limit
 from coord.workers.flows.loop import AsyncLoop
-from coord.workers.flows.messages import Answer, Enqueue, Limit, Request, decode_answer
+from coord.workers.flows.messages import Answer, Enqueue, Request, decode_answer
 from coord.workers.flows.pending_call import PendingCall
 from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
     Effects,
+    Execute,
     Flush,
     Invoke,
     Linger,
@@ -36,7 +34,6 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.first import Winner
-from coord.workers.flows.replay.signals import NO_DEFAULT
 from coord.workers.flows.scheduler import Scheduler
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Activity, task_here
@@ -49,9 +46,11 @@ R = TypeVar("R")
 D = TypeVar("D")
 Awaited = Coroutine[Any, Any, R]
 _AMONG_TASKS = (Turn, Begin, Settled, Race)  # effects that a single task passes at once
+_READS = frozenset(get_args(Request))
+_WORK = _READS | {Flush, Invoke, Linger}  # during which the function is not suspended
 
 
-class AsyncFlow(FlowBase):
+class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     """Flow for an `async def`: `step`, `sleep`, `sleep_until`, `wait`, `saved`, `save` are awaited.
 
     They can be used in any task of the function, as with `gather` or a TaskGroup. The function is
@@ -69,64 +68,26 @@ class AsyncFlow(FlowBase):
     def step(
         self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
-    def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Awaited[Any]:
+    def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """See `Flow.step`."""
-        return self._call(self._step(Step(function, args, kwargs, PLAIN)))
+        return self._step(Step(function, args, kwargs, PLAIN))
 
     def options(self, **changes: Unpack[StepChanges]) -> "AsyncSteps":
         """See `Flow.options`."""
         return AsyncSteps(self, step_options(changes))
 
-    def sleep(
-        self,
-        duration: Duration | None = None,
-        *,
-        days: float = 0,
-        hours: float = 0,
-        minutes: float = 0,
-        seconds: float = 0,
-        ms: float = 0,
-        key: str = "",
-    ) -> Awaited[None]:
-        """See `Flow.sleep`."""
-        parts = days, hours, minutes, seconds, ms
-        return self._call(self._sleep(duration, parts, key))
+    if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit
 
-    def sleep_until(self, when: datetime, *, key: str = "") -> Awaited[None]:
-        """See `Flow.sleep_until`."""
-        return self._call(self._sleep_until(deadlines.at(when), key))
-
-    @overload
-    def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
-    @overload
-    def wait(
-        self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
-    ) -> Awaited[R | D]: ...
-    @overload
-    def wait(
-        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
-    ) -> Awaited[Any]: ...
-    def wait(  # type: ignore[misc]  # the overloads abbreviate the parts of the time limit
-        self,
-        name: str,
-        kind: Any = Any,
-        *,
-        default: object = NO_DEFAULT,
-        timeout: Duration | None = None,
-        until: datetime | None = None,
-        days: float | None = None,
-        hours: float | None = None,
-        minutes: float | None = None,
-        seconds: float | None = None,
-        ms: float | None = None,
-    ) -> Awaited[Any]:
-        """See `Flow.wait`."""
-        parts = days, hours, minutes, seconds, ms
-        return self._call(self._wait(name, kind, default, timeout, until, parts))
-
-    def first(self, /, **choices: Choice) -> Awaited[Winner]:
-        """See `Flow.first`."""
-        return self._call(self._first(choices))
+        @overload  # type: ignore[no-overload-impl]
+        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
+        @overload
+        def wait(
+            self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
+        ) -> Awaited[R | D]: ...
+        @overload
+        def wait(
+            self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
+        ) -> Awaited[Any]: ...
 
     def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> Awaited[list[JobResult[R]]]:
         """See `Flow.fan_out`."""
@@ -171,26 +132,9 @@ class AsyncFlow(FlowBase):
         self._flushing: list[asyncio.Future[None]] = []
         self._flushed: list[asyncio.Future[None]] = []
         """Those who wait for the write that is under way, and for no later one."""
-        self.scheduler = Scheduler(self._replay, self._timer)
+        self.scheduler = Scheduler(self._replay, self._timer, self._post_soon)
         asyncio_hooks.install(self._event_loop)
-        try:
-            await self._drive(self._replay.load())
-            body = self._replay.with_arguments(body)
-            self._running.report_start()
-            result, error = await self._run(body)
-            await self._drive(self._replay.conclude(error))
-        except BaseException as raised:  # noqa: BLE001 - raised again below
-            outcome = self._replay.run.halt or raised
-        else:
-            await self._inspect(body, result)
-            self._leave(None)
-            return result
-        self._leave(outcome)
-        raise outcome
-
-    def once(self, key: str, request: Callable[[], Any]) -> Any:
-        """See DurableContext."""
-        return self.options(key=key, no_retry_for=[UnknownJob]).step(request)
+        return await self._drive(self._conduct(body))
 
     async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""
@@ -200,21 +144,18 @@ class AsyncFlow(FlowBase):
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
     ) -> AsyncIterator[list[Told]]:
         """See DurableContext."""
-        left, due_unix_ms = dict(enumerate(jobs)), self._results_deadline(timeout_s)
-        while left:
-            waiting = self._replay.children.endings(self._strand(), left, due_unix_ms, as_ended)
-            told = await self._drive(waiting)
-            for number, _ in told:
-                del left[number]
-            yield told
+        for waiting in self._endings(jobs, timeout_s, as_ended):
+            yield await self._drive(waiting)
 
     # --- running ---
 
     async def _run(self, body: Callable[[], Any]) -> tuple[object, BaseException | None]:
+        if self.scheduler.replay is not self._replay:  # the test kit runs it once more
+            self.scheduler = Scheduler(self._replay, self._timer, self._post_soon)
         if inspector := inspector_here.get():
             self.scheduler.around = partial(inspector.watching, self.name)
         run = self._replay.run
-        self._body = asyncio_hooks.Body(self._replay, self.scheduler, self._drive)
+        self._body = asyncio_hooks.Body(self.scheduler, self._drive)
         main = self.scheduler.start(body(), run.main, self)
         main.is_own = True
         try:
@@ -230,15 +171,6 @@ class AsyncFlow(FlowBase):
             raised = main.error
         return (main.result(), None) if raised is None else (None, raised)
 
-    async def _inspect(self, body: Callable[[], Any], result: object) -> None:
-        if inspector := inspector_here.get():
-            first = self._replay
-            self._replay = again = first.again()
-            self.scheduler = Scheduler(again, self._timer)
-            same, error = await self._run(body)
-            self._replay = first
-            inspector.compare(self.name, first.run, again.run, (result, error or same))
-
     def _call(self, effects: Effects[R]) -> Awaited[R]:
         return PendingCall(self._drive(effects), self._replay.run)
 
@@ -251,12 +183,13 @@ class AsyncFlow(FlowBase):
                 self.scheduler.is_timing_out = False
             effect = next(effects)
             while True:
-                self._post_soon()
                 if type(effect) in _AMONG_TASKS and self.scheduler.is_alone:
                     effect = effects.send(None)
                     continue
                 try:
-                    if task is not None:
+                    if task is None:
+                        self._post_soon()
+                    else:
                         task.activity = _activity(effect)
                     result = await self._do(effect, is_scheduled=task is not None)
                 except GeneratorExit:
@@ -279,62 +212,51 @@ class AsyncFlow(FlowBase):
                 task.activity = Activity.BODY
 
     async def _do(self, effect: Effect, *, is_scheduled: bool) -> object:
-        scheduler, replay = self.scheduler, self._replay
-        if isinstance(effect, (Turn, Begin)):
-            await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
-            return None
-        if isinstance(effect, Race):
-            await scheduler.race(effect)
-            return None
-        if isinstance(effect, Settled):
-            await scheduler.settled()
-            return None
-        if isinstance(effect, Wait):
-            if is_scheduled:
-                return await scheduler.wait(effect)
-            replay.run.suspend([effect])  # an undo, after the end of all tasks
-            raise Suspended
-        is_read = not isinstance(effect, (Flush, Invoke, Linger))
-        scheduler.working += 1
+        scheduler = self.scheduler
+        is_work, is_read = type(effect) in _WORK, type(effect) in _READS
+        scheduler.working += is_work
         scheduler.reading += is_read
         try:
-            return await self._work(effect)
+            match effect:
+                case Flush():
+                    await self._flush()
+                case Invoke():
+                    return await self._invoke(effect)
+                case Turn():
+                    await scheduler.turn(effect.order)
+                case Begin():
+                    await scheduler.begin()
+                case Race():
+                    await scheduler.race(effect)
+                case Settled():
+                    await scheduler.settled()
+                case Wait() if is_scheduled:
+                    return await scheduler.wait(effect)
+                case Wait():  # of an undo, after the end of all tasks
+                    self._replay.run.suspend([effect])
+                    raise Suspended
+                case Linger():
+                    await asyncio.sleep(effect.ms / 1000)
+                case Execute():
+                    return await self._run(effect.body)
+                case _:
+                    answered = self._asked[self._send(effect)] = asyncio.Future()
+                    if (answer := await answered).refusal:
+                        raise Suspended
+                    return answer
+            return None
         finally:
-            scheduler.working -= 1
+            scheduler.working -= is_work
             scheduler.reading -= is_read
 
-    async def _work(self, effect: Flush | Invoke | Linger | Request) -> object:
-        match effect:
-            case Flush():
-                await self._flush()
-            case Linger():
-                await asyncio.sleep(effect.ms / 1000)
-            case Invoke():
-                return await self._invoke(effect)
-            case _:
-                answered = self._asked[self._send(effect)] = asyncio.Future()
-                answer = await answered
-                if answer.refusal:
-                    raise Suspended
-                return answer
-        return None
-
     async def _invoke(self, invoke: Invoke) -> object:
-        step, limit = invoke.step, invoke.limit
+        step = invoke.step
         call = partial(step.function, *step.args, **step.kwargs)
-        if invoke.started is not None:
-            self._send(invoke.started)
-        if limit is not None:
-            self._send(limit)
-        try:
-            with in_step(invoke):
-                result = call() if step.is_async else await self._in_thread(call)
-                if isinstance(result, Coroutine):
-                    return await within_limit(result, step.options)
-                return result
-        finally:
-            if limit is not None:
-                self._send(Limit(limit.name))
+        with self._in_step(invoke):
+            result = call() if step.is_async else await self._in_thread(call)
+            if isinstance(result, Coroutine):
+                return await within_limit(result, step.options)
+            return result
 
     async def _in_thread(self, call: Callable[[], object]) -> object:
         context, is_wanted = contextvars.copy_context(), True
@@ -422,10 +344,9 @@ class AsyncSteps:
     def step(
         self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
-    def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Awaited[Any]:
+    def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """See `Flow.step`."""
-        flow = self._flow
-        return flow._call(flow._step(Step(function, args, kwargs, self._options)))
+        return self._flow._step(Step(function, args, kwargs, self._options))
 
     def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """See `Flow.undo`."""

@@ -21,7 +21,6 @@ from coord.workers.flows.base import strand_here
 from coord.workers.flows.errors import Cancelled, Suspended, misuse
 from coord.workers.flows.records import Kind
 from coord.workers.flows.replay.effects import Alarm, Effects
-from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.scheduler import Scheduler
 from coord.workers.flows.source import is_library
 from coord.workers.flows.tasks import FlowTask, task_here
@@ -35,7 +34,6 @@ _ON_BEHALF = frozenset(("asyncio", "contextlib", "async_timeout", "backoff", "te
 class Body:
     """The parts of a running async function; `drive` carries out the effects of a call."""
 
-    replay: Replay
     scheduler: Scheduler
     drive: Callable[[Effects[Any]], Coroutine[Any, Any, Any]]
 
@@ -63,7 +61,7 @@ def _requester(body: Body, frame: FrameType) -> FrameType | None:
     if frame.f_code is FlowTask._resume.__code__:  # as in `create_task(asyncio.sleep(1))`
         task = task_here.get()
         return task.creator if task else None
-    return None if is_library(frame, body.replay.run.declared.module) else frame
+    return None if is_library(frame, body.scheduler.replay.run.declared.module) else frame
 
 
 def _package(frame: FrameType) -> str:
@@ -133,7 +131,7 @@ def _create_timer(
     body = _running_body()
     if body is None or (requester := _requester(body, sys._getframe(1))) is None:
         return original(time_s, callback, *args, context=context)
-    caller, run = sys._getframe(1), body.replay.run
+    caller, run = sys._getframe(1), body.scheduler.replay.run
     if _package(caller) == "anyio":  # it asks the clock again when the timer fires
         raise misuse("the deadlines of anyio are not durable; use asyncio.timeout")
     delay_s = min(max(time_s - clock() if clock else time_s, 0), TIME_MS_MAX / 1000)
@@ -150,7 +148,7 @@ def _create_timer(
     due_unix_ms = run.now_unix_ms() + math.ceil(1000 * delay_s)
     fire = partial((context or contextvars.copy_context()).run, callback, *args)
     return _DurableTimer(
-        body, body.replay.timers.sleep(call, due_unix_ms, alarm), alarm, fire, sleeper
+        body, body.scheduler.replay.timers.sleep(call, due_unix_ms, alarm), alarm, fire, sleeper
     )
 
 

@@ -1,14 +1,14 @@
-"""What Flow and AsyncFlow have in common: the calls that never wait, and the link to the worker."""
+"""What Flow and AsyncFlow have in common: most of their calls, and the link to the worker."""
 
 import itertools
 import random
 import threading
 import uuid
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
-from typing import Any, ParamSpec, Protocol, cast
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 
 from attrs import evolve
 
@@ -18,18 +18,15 @@ from coord.workers.app.context import CancelSignal, Declaration, DurableContext,
 from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult
 from coord.workers.app.lazy import lazy
 from coord.workers.child_protocol import step_log
+from coord.workers.errors import UnknownJob
 from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
-from coord.workers.flows.messages import Answer, Question, Request, encode
+from coord.workers.flows.messages import Answer, Limit, Question, Request, encode
 from coord.workers.flows.records import Kind
 from coord.workers.flows.replay.calls import Strand, is_added_here
-from coord.workers.flows.replay.effects import (
-    Effects,
-    Invoke,
-)
-from coord.workers.flows.replay.first import Choices, OnSignal, Winner
+from coord.workers.flows.replay.effects import Effects, Execute, Invoke
+from coord.workers.flows.replay.first import NO_DEFAULT, Choices, OnSignal
 from coord.workers.flows.replay.lifecycle import Replay
-from coord.workers.flows.replay.randomness import draw_uuid, generator
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
 from coord.workers.jobs.checks import TIME_MS_MAX
@@ -38,8 +35,11 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import fan_out_order
 from coord.workers.jobs.published import DEFAULT_STREAM
+from coord.workers.jobs.waits import Told
 
 P = ParamSpec("P")
+Done = TypeVar("Done")  # None, or in an `async def` its awaitable
+Won = TypeVar("Won")  # likewise for a Winner
 PLAIN = StepOptions()
 Choice = OnSignal | JobHandle[Any] | AsyncJobHandle[Any] | timedelta | datetime
 CHOICES_MAX = 100
@@ -47,7 +47,6 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 strand_here: ContextVar[Strand] = ContextVar("strand")
 _step_here: ContextVar[Invoke | None] = ContextVar("running step", default=None)
-_emitted_here: ContextVar[dict[str, int]] = ContextVar("items of this attempt, by stream")
 
 
 class Inspector(Protocol):
@@ -83,7 +82,7 @@ class _Unset(threading.Event):
         return False
 
 
-class FlowBase(DurableContext):
+class FlowBase(DurableContext, Generic[Done, Won]):
     """The context of a durable function; see Flow."""
 
     _replay: Replay
@@ -105,7 +104,7 @@ class FlowBase(DurableContext):
         if (step := _step_here.get()) is None:
             raise misuse("flow.key belongs to a step: read it in the function of the step")
         step.step.note_key_read()
-        return step.key
+        return self._replay.run.key(step.name)
 
     @property
     def attempt(self) -> int:
@@ -146,18 +145,125 @@ class FlowBase(DurableContext):
     @property
     def random(self) -> random.Random:
         """Random numbers that are the same at each replay. They are not fit for secrets."""
-        strand = self._strand()
+        run, strand = self._replay.run, self._strand()
         if strand.chance is None:
-            strand.chance = generator(self._replay.run, strand, lambda: body_here.get() is self)
+            seed = run.key(strand.prefix)
+            old = run.old_draws.generator(strand.prefix, seed, lambda: body_here.get() is self)
+            strand.chance = old or random.Random(seed)
         return strand.chance
 
     def uuid(self) -> uuid.UUID:
         """Return a new UUID, the same at each replay. It is not fit for secrets."""
-        return draw_uuid(self._replay.run, self._strand())
+        run, strand = self._replay.run, self._strand()
+        drawn = run.key(strand.name("@uuid"))
+        return uuid.UUID(run.old_draws.uuid(strand.prefix, drawn), version=4)
 
     def now(self) -> datetime:
         """Return the time at which the function first came here, in UTC."""
         return _EPOCH + timedelta(milliseconds=self._now_unix_ms())
+
+    def sleep(
+        self,
+        duration: Duration | None = None,
+        *,
+        days: float = 0,
+        hours: float = 0,
+        minutes: float = 0,
+        seconds: float = 0,
+        ms: float = 0,
+        key: str = "",
+    ) -> Done:
+        """Continue after a time of up to ten years, counted from when the function first came here.
+
+        The arguments are added up. If the sum is negative, the time has already come. A `key`
+        tells the sleep from one that directly follows it.
+
+        Raises:
+            Misuse: the duration is invalid.
+        """
+        length_ms = deadlines.length_ms(duration, (days, hours, minutes, seconds, ms))
+        return self._sleep(self._timer.now_unix_ms() + length_ms, length_ms, key)
+
+    def sleep_until(self, when: datetime, *, key: str = "") -> Done:
+        """Continue at the time that was given when the function first came here.
+
+        Raises:
+            Misuse: the time zone is missing.
+        """
+        due_unix_ms = deadlines.at(when)
+        return self._sleep(due_unix_ms, due_unix_ms, key)
+
+    def wait(
+        self,
+        name: str,
+        kind: Any = Any,
+        *,
+        default: object = NO_DEFAULT,
+        timeout: Duration | None = None,
+        until: datetime | None = None,
+        days: float | None = None,
+        hours: float | None = None,
+        minutes: float | None = None,
+        seconds: float | None = None,
+        ms: float | None = None,
+    ) -> Any:
+        """Return the value of the next signal with a name; it may have been sent earlier.
+
+        Args:
+            name: the name of the signal.
+            kind: the type of its value. Signals of another type are dropped, with a note.
+            default: returned at the time limit, instead of raising.
+            timeout: the time limit, which may be negative. Without any, it waits for ever.
+            until: the time limit as a time, which may have passed.
+            days, hours, minutes, seconds, ms: are added to `timeout`.
+
+        Raises:
+            TimeoutError: no signal was sent in time. A later one is for the next `wait`.
+            Misuse: the name or the time limit is invalid.
+        """
+        parts = days, hours, minutes, seconds, ms
+        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
+        limit = due_unix_ms and (
+            deadlines.length_ms(timeout, parts),
+            deadlines.at(until) if until else 0,
+        )
+        label, strand = f"@wait.{check_signal_name(name)}", self._strand()
+        call = self._replay.run.call(strand, Kind.SIGNAL, label, limit)
+        signal = OnSignal(name, kind)
+        return self._call(self._replay.first.signal(call, strand, signal, due_unix_ms, default))
+
+    def first(self, /, **choices: Choice) -> Won:
+        """Wait for the first of several events, and return its keyword and its value.
+
+        The other signals stay for later waits, and the other jobs go on.
+
+        Args:
+            choices: 1 to 100, each `flow.on_signal(...)`, the handle of a job, a timedelta or a
+                datetime.
+
+        Raises:
+            JobFailed: a job has ended first, and has not succeeded.
+            Misuse: a choice is invalid.
+        """
+        if not 0 < len(choices) <= CHOICES_MAX:
+            raise misuse(f"flow.first takes 1 to {CHOICES_MAX} choices, each with a keyword")
+        signals, jobs, times = {}, {}, {}
+        for name, each in cast("dict[str, object]", choices).items():
+            if isinstance(each, OnSignal):
+                signals[name] = each
+            elif isinstance(each, JobHandle | AsyncJobHandle):
+                jobs[name] = each
+            elif isinstance(each, timedelta):
+                times[name] = deadlines.after(self._timer.now_unix_ms(), each)
+            elif isinstance(each, datetime):
+                times[name] = deadlines.at(each)
+            else:
+                allowed = "flow.on_signal(NAME), the handle of a job, a timedelta or a datetime"
+                raise misuse(f"flow.first({name}={each!r:.100}): {allowed}")
+        first, strand, events = self._replay.first, self._strand(), Choices(signals, jobs, times)
+        lengths = {name: choices[name] for name in times}
+        won: Won = self._call(first.winner(first.call(strand, events, lengths), strand, events))
+        return won
 
     def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Plan a step that runs if the job fails for good or is cancelled; the latest runs first.
@@ -244,12 +350,15 @@ class FlowBase(DurableContext):
             raise misuse("flow.emit belongs to a step; in the body: flow.step(flow.emit, value)")
         if not self._link.job.result_ttl_ms:
             raise misuse("flow.emit: a stream is kept with the result, and result_ttl is 0")
-        emitted = _emitted_here.get()
         with self._emit_lock:
-            index = emitted.get(stream, 0)
-            self._replay.publisher.emit(stream, value, step.key, index)
-            emitted[stream] = index + 1
+            index = step.emitted.get(stream, 0)
+            self._replay.publisher.emit(stream, value, self._replay.run.key(step.name), index)
+            step.emitted[stream] = index + 1
             self._on_emitted()
+
+    def once(self, key: str, request: Callable[[], Any]) -> Any:
+        """See DurableContext."""
+        return self._step(Step(request, (), {}, StepOptions(key=key, no_retry_for=(UnknownJob,))))
 
     def result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """See DurableContext."""
@@ -266,6 +375,48 @@ class FlowBase(DurableContext):
         self._replay.run.is_dry = getattr(self._link, "is_dry", False)
         self._numbers = itertools.count(1)
         self._emit_lock = threading.Lock()
+
+    def _call(self, effects: Effects[Any]) -> Any:
+        """Carry out a call and return its result; in an `async def`, return its awaitable."""
+        raise NotImplementedError
+
+    def _conduct(self, body: Callable[[], Any]) -> Effects[object]:
+        """Return the result of the function in this run, or raise the outcome of the attempt."""
+        replay = self._replay
+        try:
+            yield from replay.load()
+            body = replay.with_arguments(body)
+            self._running.report_start()
+            result, error = yield Execute(body)
+            yield from replay.conclude(error)
+        except BaseException as raised:  # noqa: BLE001 - raised again below
+            outcome = replay.run.halt or raised
+        else:
+            if inspector := inspector_here.get():
+                self._replay = again = replay.again()
+                same, error = yield Execute(body)
+                self._replay = replay
+                inspector.compare(self.name, replay.run, again.run, (result, error or same))
+            self._leave(None)
+            return result
+        self._leave(outcome)
+        raise outcome
+
+    @contextmanager
+    def _in_step(self, invoke: Invoke) -> Iterator[None]:
+        """Tell the worker of a step in a `with` block, which may do anything but use its flow."""
+        for request in (invoke.started, invoke.limit):
+            if request is not None:
+                self._send(request)
+        body, step, log = body_here.set(None), _step_here.set(invoke), step_log.set(invoke.log)
+        try:
+            yield
+        finally:
+            step_log.reset(log)
+            _step_here.reset(step)
+            body_here.reset(body)
+            if invoke.limit is not None:
+                self._send(Limit(invoke.name))
 
     def _note_cancel(self, answer: Answer) -> None:
         if answer.cancel is not None and isinstance(self._cancelled, threading.Event):
@@ -306,72 +457,23 @@ class FlowBase(DurableContext):
         return self._replay.timers.now(self._replay.run.call(self._strand(), Kind.NOW, "@now"))
 
     def _undo(self, step: Step) -> None:
-        self._replay.compensation.plan(
-            self._replay.steps.call(self._strand(), Kind.UNDO, step), step
-        )
+        call = self._replay.steps.call(self._strand(), Kind.UNDO, step)
+        self._replay.compensation.plan(call, step)
 
-    def _step(self, step: Step) -> Effects[Any]:
-        return self._replay.steps.step(
-            self._replay.steps.call(self._strand(), Kind.STEP, step), step
-        )
+    def _step(self, step: Step) -> Any:
+        steps = self._replay.steps
+        return self._call(steps.step(steps.call(self._strand(), Kind.STEP, step), step))
 
-    def _sleep(self, duration: Duration | None, parts: deadlines.Parts, key: str) -> Effects[None]:
-        length_ms = deadlines.length_ms(duration, parts)
-        return self._sleep_until(self._timer.now_unix_ms() + length_ms, key, length_ms)
-
-    def _sleep_until(
-        self, due_unix_ms: int, key: str, length_ms: int | None = None
-    ) -> Effects[None]:
-        run, strand = self._replay.run, self._strand()
-        if key:
-            call = run.identify(Kind.SLEEP, f"@sleep.{check_name('key', key)}", None)
-        else:
-            call = run.identify(
-                Kind.SLEEP, "@sleep", due_unix_ms if length_ms is None else length_ms
-            )
-        return self._replay.timers.sleep(run.match(strand, call), due_unix_ms)
-
-    def _wait(
-        self,
-        name: str,
-        kind: Any,
-        default: object,
-        timeout: Duration | None,
-        until: datetime | None,
-        parts: deadlines.Parts,
-    ) -> Effects[Any]:
-        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
-        limit = due_unix_ms and (
-            deadlines.length_ms(timeout, parts),
-            deadlines.at(until) if until else 0,
-        )
-        label = f"@wait.{check_signal_name(name)}"
-        call = self._replay.run.call(self._strand(), Kind.SIGNAL, label, limit)
-        return self._replay.signals.receive(call, name, kind, due_unix_ms, default)
+    def _sleep(self, due_unix_ms: int, given: int, key: str) -> Done:
+        """Sleep until a time; without a key, the `given` length or time identifies the call."""
+        label = f"@sleep.{check_name('key', key)}" if key else "@sleep"
+        call = self._replay.run.call(self._strand(), Kind.SLEEP, label, None if key else given)
+        done: Done = self._call(self._replay.timers.sleep(call, due_unix_ms))
+        return done
 
     def _saved(self, start: object, kind: Any) -> Effects[Any]:
         loops = self._replay.loops
         return (yield from loops.begin(self._strand(), start, kind, "saved")).position
-
-    def _first(self, given: Mapping[str, object]) -> Effects[Winner]:
-        if not 0 < len(given) <= CHOICES_MAX:
-            raise misuse(f"flow.first takes 1 to {CHOICES_MAX} choices, each with a keyword")
-        signals, jobs, times = {}, {}, {}
-        for name, each in given.items():
-            if isinstance(each, OnSignal):
-                signals[name] = each
-            elif isinstance(each, JobHandle | AsyncJobHandle):
-                jobs[name] = each
-            elif isinstance(each, timedelta):
-                times[name] = deadlines.after(self._timer.now_unix_ms(), each)
-            elif isinstance(each, datetime):
-                times[name] = deadlines.at(each)
-            else:
-                allowed = "flow.on_signal(NAME), the handle of a job, a timedelta or a datetime"
-                raise misuse(f"flow.first({name}={each!r:.100}): {allowed}")
-        first, strand, choices = self._replay.first, self._strand(), Choices(signals, jobs, times)
-        lengths = {name: given[name] for name in times}
-        return first.winner(first.call(strand, choices, lengths), strand, choices)
 
     def _bounded(self, calls: Iterable[object], concurrency: int) -> list[JobCall[Any]]:
         """Return calls with an order key of their own, which lets so many be under way at once."""
@@ -383,22 +485,12 @@ class FlowBase(DurableContext):
             bounded.append(evolve(call, options=evolve(call.options, order=order)))
         return bounded
 
-    def _results_deadline(self, timeout_s: float | None) -> int:
-        """Return the end of a time limit that several calls share; 0 for none."""
-        if timeout_s is None:
-            return 0
-        return deadlines.after(self._now_unix_ms(), min(timeout_s, TIME_MS_MAX // 1000))
-
-
-@contextmanager
-def in_step(step: Invoke) -> Iterator[None]:
-    """Mark code in a `with` block as a step: it may do anything, except use its flow."""
-    body, before = body_here.set(None), _step_here.set(step)
-    emitted, log = _emitted_here.set({}), step_log.set(step.log)
-    try:
-        yield
-    finally:
-        step_log.reset(log)
-        _emitted_here.reset(emitted)
-        _step_here.reset(before)
-        body_here.reset(body)
+    def _endings(
+        self, jobs: Sequence[JobId], timeout_s: float | None, as_ended: bool
+    ) -> Iterator[Effects[list[Told]]]:
+        """Yield waits until all jobs have ended; they share one time limit."""
+        left, due_unix_ms = dict(enumerate(jobs)), 0
+        if timeout_s is not None:
+            due_unix_ms = deadlines.after(self._now_unix_ms(), min(timeout_s, TIME_MS_MAX // 1000))
+        while left:
+            yield self._replay.children.endings(self._strand(), left, due_unix_ms, as_ended)

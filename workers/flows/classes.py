@@ -103,13 +103,13 @@ def find_class(name: str, base: type = object, likely: tuple[type, ...] = ()) ->
     if found := next((each for each in likely if each.__qualname__ == path and not is_local), None):
         return found
     if is_local:  # the newest: a local class is defined anew by each call
-        classes = _subclasses([base, *likely])
+        classes = with_subclasses([base, *likely])
         return next((each for each in classes if qualified_name(each) == name), None)
     package = module.partition(".")[0]
     if package not in sys.modules and package.isidentifier() and find_spec(package):
         return None  # it has not moved, but is not imported
     if not (_is_loaded(_moved.get(name)) and issubclass(_moved[name], base)):
-        same = {e for e in _subclasses([base]) if e.__qualname__ == path and _is_loaded(e)}
+        same = {e for e in with_subclasses([base]) if e.__qualname__ == path and _is_loaded(e)}
         if package in sys.modules:  # a namesake in another package is not that class
             same = {each for each in same if each.__module__.partition(".")[0] == package}
         if len(same) != 1:
@@ -122,7 +122,8 @@ def _is_loaded(cls: type | None) -> bool:
     return cls is not None and find_loaded(qualified_name(cls)) is cls
 
 
-def _subclasses(classes: list[type]) -> Iterator[type]:
+def with_subclasses(classes: list[type]) -> Iterator[type]:
+    """Yield classes and all that derive from them, the newest first."""
     seen: set[int] = set()
     while classes:
         if id(cls := classes.pop()) not in seen:

@@ -4,34 +4,24 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import nullcontext
-from datetime import datetime
-from typing import Any, ParamSpec, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
 from attrs import frozen
 
-from coord.aliases import Duration
 from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration, body_here
 from coord.workers.app.handle import JobResult
-from coord.workers.errors import UnknownJob
-from coord.workers.flows import deadlines
-from coord.workers.flows.base import (
-    PLAIN,
-    Choice,
-    FlowBase,
-    in_step,
-    inspector_here,
-    strand_here,
-)
+from coord.workers.flows.base import PLAIN, FlowBase, inspector_here, strand_here
 from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.loop import Loop
-from coord.workers.flows.messages import Answer, Limit, decode_answer
+from coord.workers.flows.messages import Answer, decode_answer
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
     Effects,
+    Execute,
     Flush,
     Invoke,
     Linger,
@@ -41,7 +31,6 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.first import Winner
-from coord.workers.flows.replay.signals import NO_DEFAULT
 from coord.workers.flows.replay.steps import too_long
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.jobs.job import JobId
@@ -53,7 +42,7 @@ R = TypeVar("R")
 D = TypeVar("D")
 
 
-class Flow(FlowBase):
+class Flow(FlowBase[None, Winner]):
     """The context of a durable function: a first parameter of this type makes a job durable.
 
     The function runs again from the top after each wait, retry or crash, and calls that are
@@ -74,7 +63,7 @@ class Flow(FlowBase):
             StepFailed: its last attempt has failed.
             Misuse: the function has no name; see `options`.
         """
-        result: R = self._drive(self._step(Step(function, args, kwargs, PLAIN)))
+        result: R = self._step(Step(function, args, kwargs, PLAIN))
         return result
 
     def options(self, **changes: Unpack[StepChanges]) -> "Steps":
@@ -85,89 +74,18 @@ class Flow(FlowBase):
         """
         return Steps(self, step_options(changes))
 
-    def sleep(
-        self,
-        duration: Duration | None = None,
-        *,
-        days: float = 0,
-        hours: float = 0,
-        minutes: float = 0,
-        seconds: float = 0,
-        ms: float = 0,
-        key: str = "",
-    ) -> None:
-        """Continue after a time of up to ten years, counted from when the function first came here.
+    if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit
 
-        The arguments are added up. If the sum is negative, the time has already come. A `key`
-        tells the sleep from one that directly follows it.
-
-        Raises:
-            Misuse: the duration is invalid.
-        """
-        parts = days, hours, minutes, seconds, ms
-        self._drive(self._sleep(duration, parts, key))
-
-    def sleep_until(self, when: datetime, *, key: str = "") -> None:
-        """Continue at the time that was given when the function first came here.
-
-        Raises:
-            Misuse: the time zone is missing.
-        """
-        self._drive(self._sleep_until(deadlines.at(when), key))
-
-    @overload
-    def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
-    @overload
-    def wait(self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit) -> R | D: ...
-    @overload
-    def wait(
-        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
-    ) -> Any: ...
-    def wait(  # type: ignore[misc]  # the overloads abbreviate the parts of the time limit
-        self,
-        name: str,
-        kind: Any = Any,
-        *,
-        default: object = NO_DEFAULT,
-        timeout: Duration | None = None,
-        until: datetime | None = None,
-        days: float | None = None,
-        hours: float | None = None,
-        minutes: float | None = None,
-        seconds: float | None = None,
-        ms: float | None = None,
-    ) -> Any:
-        """Return the value of the next signal with a name; it may have been sent earlier.
-
-        Args:
-            name: the name of the signal.
-            kind: the type of its value. Signals of another type are dropped, with a note.
-            default: returned at the time limit, instead of raising.
-            timeout: the time limit, which may be negative. Without any, it waits for ever.
-            until: the time limit as a time, which may have passed.
-            days, hours, minutes, seconds, ms: are added to `timeout`.
-
-        Raises:
-            TimeoutError: no signal was sent in time. A later one is for the next `wait`.
-            Misuse: the name or the time limit is invalid.
-        """
-        parts = days, hours, minutes, seconds, ms
-        return self._drive(self._wait(name, kind, default, timeout, until, parts))
-
-    def first(self, /, **choices: Choice) -> Winner:
-        """Wait for the first of several events, and return its keyword and its value.
-
-        The other signals stay for later waits, and the other jobs go on.
-
-        Args:
-            choices: 1 to 100, each `flow.on_signal(...)`, the handle of a job, a timedelta or a
-                datetime.
-
-        Raises:
-            JobFailed: a job has ended first, and has not succeeded.
-            Misuse: a choice is invalid.
-        """
-        return self._drive(self._first(choices))
+        @overload  # type: ignore[no-overload-impl]
+        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
+        @overload
+        def wait(
+            self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
+        ) -> R | D: ...
+        @overload
+        def wait(
+            self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
+        ) -> Any: ...
 
     def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
         """Run calls as children, a few at a time, and return their results in the order given.
@@ -207,7 +125,7 @@ class Flow(FlowBase):
             Misuse: the state cannot be kept, or a round plans an undo, spawns a job, or leaves
                 something in a local variable.
         """
-        return Loop(self._replay.loops, self._strand, self._drive, items, state, kind)
+        return Loop(self._replay.loops, self._strand, self._call, items, state, kind)
 
     def saved(self, start: R, kind: Any = None) -> R:
         """Begin a loop: return the position that it has last saved, or else `start`.
@@ -216,7 +134,7 @@ class Flow(FlowBase):
             start: the first position.
             kind: the type of positions, such as `list[Page]`. By default, they keep their classes.
         """
-        position: R = self._drive(self._saved(start, kind))
+        position: R = self._call(self._saved(start, kind))
         return position
 
     def save(self, position: R) -> R:
@@ -227,7 +145,7 @@ class Flow(FlowBase):
         Raises:
             Misuse: it cannot be kept, `saved` was not called, or an undo was planned since.
         """
-        kept: R = self._drive(self._replay.loops.save(self._strand(), position))
+        kept: R = self._call(self._replay.loops.save(self._strand(), position))
         return kept
 
     # --- for the application ---
@@ -239,41 +157,17 @@ class Flow(FlowBase):
         self._answers: dict[int, Answer] = {}
         self._answered = threading.Event()
         self._last_write = 0
-        try:
-            self._drive(self._replay.load())
-            body = self._replay.with_arguments(body)
-            self._running.report_start()
-            result, error = self._run(body)
-            self._drive(self._replay.conclude(error))
-        except BaseException as raised:  # noqa: BLE001 - raised again below
-            outcome = self._replay.run.halt or raised
-        else:
-            self._inspect(body, result)
-            self._leave(None)
-            return result
-        self._leave(outcome)
-        raise outcome
-
-    def once(self, key: str, request: Callable[[], Any]) -> Any:
-        """See DurableContext."""
-        return self.options(key=key, no_retry_for=[UnknownJob]).step(request)
+        return self._call(self._conduct(body))
 
     def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""
-        return self._drive(self._replay.children.enqueue(self._strand(), jobs))
+        return self._call(self._replay.children.enqueue(self._strand(), jobs))
 
     def endings_recorded(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
     ) -> Iterator[list[Told]]:
         """See DurableContext."""
-        left, due_unix_ms = dict(enumerate(jobs)), self._results_deadline(timeout_s)
-        while left:
-            told = self._drive(
-                self._replay.children.endings(self._strand(), left, due_unix_ms, as_ended)
-            )
-            for number, _ in told:
-                del left[number]
-            yield told
+        return map(self._call, self._endings(jobs, timeout_s, as_ended))
 
     # --- running ---
 
@@ -289,20 +183,12 @@ class Flow(FlowBase):
         finally:
             body_here.reset(outside)
 
-    def _inspect(self, body: Callable[[], object], result: object) -> None:
-        if inspector := inspector_here.get():
-            first = self._replay
-            self._replay = again = first.again()
-            same, error = self._run(body)
-            self._replay = first
-            inspector.compare(self.name, first.run, again.run, (result, error or same))
-
     def _strand(self) -> Strand:
         if threading.get_ident() != self._thread:
             raise misuse("a flow serves one thread; enqueue jobs for work in parallel")
         return super()._strand()
 
-    def _drive(self, effects: Effects[R]) -> R:
+    def _call(self, effects: Effects[R]) -> R:
         """Carry out the effects of a call, and return its result."""
         try:
             effect = next(effects)
@@ -331,6 +217,8 @@ class Flow(FlowBase):
                     self._last_write = 0
             case Invoke():
                 return self._invoke(effect)
+            case Execute():
+                return self._run(effect.body)
             case Wait():
                 if self._replay.run.must_cancel:
                     return True
@@ -346,20 +234,12 @@ class Flow(FlowBase):
             self._last_write = self._send(write)
 
     def _invoke(self, invoke: Invoke) -> object:
-        step, limit = invoke.step, invoke.limit
-        if invoke.started is not None:
-            self._send(invoke.started)
-        if limit is not None:
-            self._send(limit)
-        try:
-            with in_step(invoke):
-                result = step.function(*step.args, **step.kwargs)
-                if isinstance(result, Coroutine):
-                    return asyncio.run(within_limit(result, step.options))
-                return result
-        finally:
-            if limit is not None:
-                self._send(Limit(limit.name))
+        step = invoke.step
+        with self._in_step(invoke):
+            result = step.function(*step.args, **step.kwargs)
+            if isinstance(result, Coroutine):
+                return asyncio.run(within_limit(result, step.options))
+            return result
 
     def _on_flow_message(self, body: bytes) -> None:
         """Take an answer, on any thread."""
@@ -405,8 +285,7 @@ class Steps:
 
     def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """See `Flow.step`."""
-        flow = self._flow
-        result: R = flow._drive(flow._step(Step(function, args, kwargs, self._options)))
+        result: R = self._flow._step(Step(function, args, kwargs, self._options))
         return result
 
     def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:

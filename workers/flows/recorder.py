@@ -395,28 +395,24 @@ class Recorder:
 
     async def _serve(self, held: Held, run: int, question: Question) -> None:
         keys, request = self.conduct(held).keys, question.request
+        written: asyncio.Future[None] = asyncio.Future()
         work: Callable[[], Awaitable[Answer]]
-        if isinstance(request, Load):
-            work = partial(self._load, held, request)
-        elif isinstance(request, Peek):
-            work = partial(self._peek, keys, request)
-        elif isinstance(request, Enqueue):
-            work = partial(self._enqueue, held, request)
-        elif isinstance(request, Collect):
-            work = partial(self._collect, keys, request)
-        else:
-            assert isinstance(request, CancelChildren)
-            work = partial(self._cancel_children, keys, request)
-        if isinstance(request, Load | Enqueue):
-            # A run that was killed may have left writes, and children need the mark of the job.
-            written: asyncio.Future[None] = asyncio.Future()
-            mark = question.mark if isinstance(request, Enqueue) else None
-            done = partial(_finish, written)
-            if mark is None:
-                self._queue(held, _Writing((), done))
-            else:
-                self._write(held, mark, Write(), done)
-            await written
+        match request:
+            case Load():  # after the writes that a killed run has left
+                self._queue(held, _Writing((), partial(_finish, written)))
+                await written
+                work = partial(self._load, held, request)
+            case Enqueue():  # children need the mark of the job
+                self._write(held, question.mark, Write(), partial(_finish, written))
+                await written
+                work = partial(self._enqueue, held, request)
+            case Peek():
+                work = partial(self._peek, keys, request)
+            case Collect():
+                work = partial(self._collect, keys, request)
+            case _:
+                assert isinstance(request, CancelChildren)
+                work = partial(self._cancel_children, keys, request)
         try:
             answer = await _retried(work)
         except CoordError as error:
@@ -537,21 +533,17 @@ class Recorder:
                 if await self._store.cancel(job, request.reason) is State.HELD:
                     stopping.append((str(job), b""))
 
-        jobs = await self._open_children(keys) - set(request.spared)
+        jobs: set[JobId] = set()
+        async for page in Pages(self._client, keys.children, limit=PAGE_KEYS, keys_only=True):
+            names = [kv.key.decode().rpartition("/") for kv in page.kvs]
+            jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
         # The newest go first, or each end would let the next child of a fan-out start.
-        newest = sorted(jobs, key=lambda job: job.item[1:], reverse=True)
+        newest = sorted(jobs - set(request.spared), key=lambda job: job.item[1:], reverse=True)
         for first in range(0, len(newest), JOBS_AT_ONCE):
             some = map(cancel, newest[first : first + JOBS_AT_ONCE])
             for error in filter(None, await asyncio.gather(*some, return_exceptions=True)):
                 raise error
         return Answer(0, tuple(stopping))
-
-    async def _open_children(self, keys: FlowKeys) -> set[JobId]:
-        jobs: set[JobId] = set()
-        async for page in Pages(self._client, keys.children, limit=PAGE_KEYS, keys_only=True):
-            names = [kv.key.decode().rpartition("/") for kv in page.kvs]
-            jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
-        return jobs
 
 
 async def _retried(request: Callable[[], Awaitable[T]]) -> T:

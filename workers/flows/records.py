@@ -14,7 +14,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.tracebacks import short_headline
 
-RECORDS_MAX = 100_000  # per job; every member keeps them in memory
+RECORDS_MAX = 100_000  # per job; each replay reads them all
 JOURNAL_BYTES_MAX = 64 * 1024 * 1024
 STEP_LOG_BYTES_MAX = 4 * 1024
 LOGS_BYTES_MAX = 1024 * 1024  # of all steps of a job; each replay reads them

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
-from coord.workers.flows.errors import Cancelled
+from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Race, Wait
 from coord.workers.flows.replay.failures import bug_in, is_expected
@@ -40,13 +40,15 @@ class Scheduler:
         around: returns a context for all code of the tasks.
     """
 
-    def __init__(self, replay: Replay, timer: Timer) -> None:
+    def __init__(self, replay: Replay, timer: Timer, on_pause: Callable[[], None]) -> None:
+        """Prepare; `on_pause` is called whenever a task awaits something, or ends."""
+        self.on_pause = on_pause
         self.working = 0
         self.reading = 0
         self.around: Callable[[], AbstractContextManager[object]] = nullcontext
         self.is_timing_out = False
         self.cancelled: Cancelled | None = None
-        self._replay = replay
+        self.replay = replay
         self._run = replay.run
         self._run.caller_knows_cancel = _caller_knows_cancel
         self._is_unwinding = self._has_failed = False
@@ -89,6 +91,8 @@ class Scheduler:
         self._tasks.pop(task, None)
         self._stirs += 1
         self._stirred.set()
+        if isinstance(error, Suspended):  # or asyncio logs it as an error that nobody has seen
+            task.add_done_callback(asyncio.Task.exception)
         if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
             return
         bug = bug_in(error, self._run.declared)
@@ -192,7 +196,7 @@ class Scheduler:
                 break  # type: ignore[unreachable]
             if main.done() and not has_exited:
                 has_exited, self._has_failed = True, main.error is not None or run.was_cancelled
-                self._is_unwinding = self._replay.on_exit(main.error)
+                self._is_unwinding = self.replay.on_exit(main.error)
             if has_exited and self._is_finished():
                 return
             self.is_timing_out = False

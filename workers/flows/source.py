@@ -21,8 +21,8 @@ LIBRARIES = (*{sysconfig.get_path(name) + os.sep for name in ("stdlib", "purelib
 def calling_frame() -> FrameType:
     """Return the innermost frame of the application."""
     frame = sys._getframe(1)
-    while frame.f_back is not None and frame.f_code.co_filename.startswith(OURS):
-        frame = frame.f_back
+    while frame.f_code.co_filename.startswith(OURS) and (outer := frame.f_back) is not None:
+        frame = outer
     return frame
 
 

@@ -12,11 +12,12 @@ import attrs
 import msgspec
 
 from coord.aliases import Aliases, Duration, alias_of
-from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Hints, from_plain, signature_of, to_plain
 from coord.workers.app.context import DurableContext
 from coord.workers.app.function import JobType
 from coord.workers.child_protocol import sendable
+from coord.workers.flows.classes import SCALARS
+from coord.workers.flows.errors import misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.source import OURS, callers, calling_frame, qualified_name
 from coord.workers.jobs.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
@@ -26,7 +27,6 @@ from coord.workers.jobs.names import check_name
 NAME_CHARS_MAX = 200
 ERROR_CHARS_MAX = 4_000
 _MESSAGE_CHARS_MAX = 1_000
-_PLAIN = (type(None), bool, int, float, str, bytes)
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
 _key_readers: set[str] = set()  # the functions of steps that have read `flow.key` in this process
@@ -49,7 +49,7 @@ class StepChanges(TypedDict, total=False):
 def _classes(given: Any) -> tuple[type[BaseException], ...]:
     found = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
-        raise Misuse(f"no_retry_for {given!r:.100}: exception types", ErrorCode.INVALID_OPTION)
+        raise misuse(f"no_retry_for {given!r:.100}: exception types")
     return found
 
 
@@ -80,7 +80,7 @@ class StepOptions:
 
     def __attrs_post_init__(self) -> None:
         if self.key != "" and check_name("key", self.key).startswith("@"):
-            raise Misuse(f"key {self.key!r}: it must not start with @", ErrorCode.INVALID_OPTION)
+            raise misuse(f"key {self.key!r}: it must not start with @")
         if self.attempts_max is not None:
             check_whole("attempts_max", self.attempts_max, 1, ATTEMPTS_MAX)
         if self.backoff is not None:
@@ -99,7 +99,7 @@ def step_options(given: StepChanges) -> StepOptions:
     """
     for name in given.keys() - StepChanges.__optional_keys__:
         known = ", ".join(alias_of(each) or each for each in attrs.fields_dict(StepOptions))
-        raise Misuse(f"a step has no option {name!r}; there are {known}", ErrorCode.INVALID_OPTION)
+        raise misuse(f"a step has no option {name!r}; there are {known}")
     return StepOptions(**_ALIASES.resolve(given))
 
 
@@ -135,11 +135,11 @@ class Step:
         if not callable(function):
             given = type(function).__name__
             detail = f"a step needs a function, not a {given}: write flow.step(f, x), not f(x)"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise misuse(detail)
         name: str = self.options.key or getattr(_inner(self.function), "__name__", "<")
         if name.startswith("<"):
             detail = f"{self.function!r:.200} has no name; give it one: flow.options(key=...)"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise misuse(detail)
         return name
 
     @property
@@ -358,7 +358,7 @@ def encode_value(value: object) -> bytes:
 def pack_value(value: object) -> bytes:
     """Like `encode_value`, for a value of any size."""
     try:
-        return _pack(value if type(value) in _PLAIN else to_plain(value))
+        return _pack(value if type(value) in SCALARS else to_plain(value))
     except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
         raise BadValue(message_of(error)) from None
 
@@ -379,7 +379,7 @@ def decode_value(encoded: bytes, kind: Any = Any) -> Any:
         BadValue: it is of another type.
     """
     plain = _unpack(encoded)
-    if kind is Any or (type(plain) is kind and kind in _PLAIN):
+    if kind is Any or (type(plain) is kind and kind in SCALARS):
         return plain
     try:
         return from_plain(plain, kind)

@@ -8,7 +8,6 @@ import msgspec
 from attrs import Factory, field, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
@@ -19,7 +18,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import seal
 from coord.workers.errors import UnknownJob
-from coord.workers.flows.errors import NotMendable
+from coord.workers.flows.errors import NotMendable, misuse
 from coord.workers.flows.history import HistoryEntry, entry_of
 from coord.workers.flows.records import (
     POSITIONS,
@@ -123,7 +122,7 @@ class FlowView:
         Raises:
             NotMendable: there is none; the message lists the existing names.
         """
-        shown = {name: short_name(name) for name in self.records if self._is_shown(name)}
+        shown = {name: short_name(name) for name, each in self.records.items() if each.is_shown}
         found = [name for name, short in shown.items() if step in (name, short)] or [
             name
             for name, short in shown.items()
@@ -138,9 +137,6 @@ class FlowView:
         """Return the records that `FlowStore.redo` would forget, oldest first."""
         first = self.records[self.find(step, last=False)].order
         return [name for name, record in self.records.items() if record.order >= first]
-
-    def _is_shown(self, name: str) -> bool:
-        return self.records[name].is_shown
 
 
 class FlowStore:
@@ -222,7 +218,7 @@ class FlowStore:
                 last.value, kind, b"" if kind is Any else last.types
             )
         except BadValue as error:
-            raise Misuse(f"the position of {job_id}: {error}", ErrorCode.INVALID_OPTION) from None
+            raise misuse(f"the position of {job_id}: {error}") from None
 
     async def ids(self, limit: int) -> AsyncIterator[JobId]:
         """Iterate over up to `limit` jobs that have a journal, and have not finished."""
@@ -304,7 +300,7 @@ class FlowStore:
         try:
             packed = encode_value(value)
         except BadValue as error:
-            raise Misuse(f"the answer cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
+            raise misuse(f"the answer cannot be kept: {error}") from None
         for _ in range(TRIES_MAX):
             view = await self._mendable(job_id)
             name = view.find(step, last=True)

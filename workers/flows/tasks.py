@@ -29,6 +29,7 @@ class Supervisor(Protocol):
     """What a task needs of its scheduler; see Scheduler."""
 
     around: Callable[[], AbstractContextManager[object]]
+    on_pause: Callable[[], None]
     is_timing_out: bool
     cancelled: Cancelled | None
 
@@ -189,6 +190,8 @@ class FlowTask(asyncio.Task[R]):
         except BaseException as error:
             self._supervisor.ended(self, error)
             raise
+        finally:
+            self._supervisor.on_pause()
         is_body = Activity.BODY in (before, self.activity) or resume == self._work.throw
         if self.owes_cancel and not self._is_shielded(is_new_request=False):
             self.deliver_cancel()

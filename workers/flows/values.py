@@ -29,6 +29,7 @@ from coord.workers.flows.classes import (
     join,
     mark_unset,
     split,
+    with_subclasses,
 )
 from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.ordered_sets import with_stable_sets
@@ -307,7 +308,8 @@ def _subclass_with(fields: dict[str, object], base: type) -> type:
             return False
 
     # By name, because a decorator that adds slots leaves the first form of a class behind.
-    subclasses = {qualified_name(each): each for each in _subclasses(base)}
+    _, *newest_first = with_subclasses([base])
+    subclasses = {qualified_name(each): each for each in reversed(newest_first)}
     if not subclasses or has_them(base):
         return base
     fitting = [each for each in subclasses.values() if checkable(each) is each and has_them(each)]
@@ -316,12 +318,9 @@ def _subclass_with(fields: dict[str, object], base: type) -> type:
     return fitting[0] if fitting else base
 
 
-def _subclasses(cls: type) -> list[type]:
-    children: list[type] = type.__subclasses__(cls)
-    return [each for direct in children for each in (direct, *_subclasses(direct))]
-
-
 def _summary(value: Any) -> object:
+    if type(value) in (bool, float) or (type(value) is int and value.bit_length() < 64):
+        return value
     name = type(value).__name__
     if isinstance(value, list | tuple | dict | set | bytes) and len(value) > ARGUMENT_BYTES_MAX:
         return f"<{name} of {len(value)}>"

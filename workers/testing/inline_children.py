@@ -77,6 +77,10 @@ class InlineChild(ChildProcess):
             self._serving = asyncio.create_task(self._host.serve(), name="inline jobs")
         self._channel.ask([message for message in given if not isinstance(message, Configure)])
 
+    def send_soon(self, message: ToChild) -> None:
+        """Send it at once; there is no pipe to spare."""
+        self.send([message])
+
     def retire(self) -> None:
         """Let the child finish its jobs, and then end."""
         self.retiring = True

@@ -435,7 +435,7 @@ class ChildPool:
     def answer(self, held: HeldJob, body: bytes) -> None:
         """Send a message to a durable function, if it runs."""
         if (child := self._child_of(held)) is not None:
-            child.send([ToFlow(held.run, body)])
+            child.send_soon(ToFlow(held.run, body))
 
     def report_loss(self, held: HeldJob, attempt: int, cause: str, *, is_fatal: bool) -> None:
         """Tell the application's hooks of a lost attempt, as soon as a child is ready."""

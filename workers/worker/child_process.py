@@ -139,6 +139,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self._frames = Frames()
         self._transport: asyncio.SubprocessTransport | None = None
         self._stdin: asyncio.WriteTransport | None = None
+        self._waiting: list[ToChild] = []
         self._pause: ReadPause | None = None
         self._imported = asyncio.Event()
         self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -205,8 +206,16 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def send(self, messages: Iterable[ToChild]) -> None:
         """Send messages; they are lost if the child has ended, which `owner.on_died` reports."""
-        if self._stdin is not None and not self._stdin.is_closing():
-            self._stdin.write(b"".join(map(pack, messages)))
+        waiting, self._waiting = self._waiting, []
+        data = b"".join(map(pack, (*waiting, *messages)))
+        if data and self._stdin is not None and not self._stdin.is_closing():
+            self._stdin.write(data)
+
+    def send_soon(self, message: ToChild) -> None:
+        """Send a message in one write with the others of this turn of the event loop."""
+        if not self._waiting:
+            asyncio.get_running_loop().call_soon(self.send, ())
+        self._waiting.append(message)
 
     def retire(self) -> None:
         """Let the child finish the jobs it was given, and then end."""

@@ -375,7 +375,10 @@ async def tasks_killed_at_random(seed: int) -> None:
     assert len({name for name, _ in shop.effects}) == 13, (seed, Counter(shop.effects))
 
 
-@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(1_000), marks=pytest.mark.long)])
+_MANY_SEEDS = [pytest.param(range(n, 1_000, 5), marks=pytest.mark.long) for n in range(5)]
+
+
+@pytest.mark.parametrize("seeds", [range(5), *_MANY_SEEDS])
 def test_tasks_that_are_killed_at_random_repeat_no_recorded_step(seeds: range) -> None:
     for seed in seeds:
         asyncio.run(tasks_killed_at_random(seed))

@@ -4,8 +4,8 @@ Each call is a generator that yields effects and is sent their results. It does 
 `Flow` and `AsyncFlow` share all decisions.
 
     lifecycle      Replay: loads the journal, owns the parts, and decides the outcome
-    steps, timers, signals, children, loops, compensation      one part for each kind of call
-    randomness     the draws of `flow.uuid` and `flow.random`
+    steps, timers, first, children, loops, compensation      one part for each kind of call
+    signals        reads and consumes signals
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call
     matching       which record a call gets

@@ -1,7 +1,7 @@
 """Child jobs: enqueuing them once, waiting for them, and stopping them."""
 
-from asyncio import CancelledError
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -22,40 +22,17 @@ from coord.workers.flows.messages import (
     Edit,
     Enqueue,
 )
-from coord.workers.flows.records import (
-    ENDINGS,
-    Kind,
-    Record,
-    Status,
-    short_name,
-)
+from coord.workers.flows.records import ENDINGS, Kind, Record, Status, short_name
+from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Strand
-from coord.workers.flows.replay.effects import (
-    FLUSH,
-    Effects,
-    Race,
-    Wait,
-)
-from coord.workers.flows.replay.failures import leaves
+from coord.workers.flows.replay.effects import FLUSH, Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
-from coord.workers.flows.steps import (
-    BadValue,
-    decode_value,
-    encode_value,
-)
+from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.flows.values import type_by_fields
-from coord.workers.jobs.durable import (
-    NOTES,
-)
-from coord.workers.jobs.encoded import described_args, is_marked
-from coord.workers.jobs.job import (
-    JobId,
-    JobOutcome,
-    decode_ending,
-    encode_job,
-    is_done,
-)
+from coord.workers.jobs.durable import NOTES
+from coord.workers.jobs.encoded import is_marked
+from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, encode_job, is_done
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.order import order_limit
 
@@ -109,12 +86,8 @@ class Children:
     def _spared(self, undoing: Record) -> tuple[str, ...]:
         """Return the children that react to the failure, such as a mail to the customer."""
         run, records = self._run, self._run.journal.records
-        causes = _contexts(run.error)
-        calls = self._after_cancel | {
-            call.name
-            for handled, call in run.cleanups
-            if id(handled) in causes or isinstance(handled, CancelledError)
-        }
+        cleanups = run.cleanups_after(run.error, "__context__")
+        calls = self._after_cancel | {call.name for call in cleanups}
         if undoing.status is not Status.CANCELLED:  # those directly before a `raise`
             last = max((each.order for each in records.values() if each.kind in _WORK), default=0)
             calls.update(name for name, each in records.items() if each.order > last)
@@ -147,14 +120,9 @@ class Children:
         call = run.identify(Kind.ENQUEUE, ENQUEUE_LABEL + jobs[0].job.name, None)
         given = [(new.job.name, new.job.args) for new in jobs]
         plain = [(n, codecs.decode_args(n, a) if codecs and is_marked(a) else a) for n, a in given]
-
-        def former_digests() -> Iterable[bytes]:
-            for each in ([(name, described_args(args)) for name, args in given], plain):
-                yield from (digest := digest_of(each), run.keyed(digest))
-
         typed = [(name, self._meant(name, args)) for name, args in plain]
         run.give(call, {"jobs": typed} if typed[1:] else typed[0][1])
-        call.former_digests = former_digests
+        call.former_digests = partial(legacy.enqueue_digests, given, plain, run.keyed)
         return run.match(strand, call)
 
     def _meant(self, name: str, args: Mapping[str, object]) -> dict[str, object]:
@@ -210,7 +178,7 @@ class Children:
             raise Suspended
         if self._run.was_cancelled:
             self._after_cancel.add(call.name)
-        self._families.update(dict.fromkeys(found, self._family(call.name)))
+        self._families.update(dict.fromkeys(found, family))
         return [JobId(*job.split(":")) for job in found]
 
     def endings(
@@ -220,7 +188,7 @@ class Children:
 
         Args:
             strand: the calling task.
-            jobs: the jobs, by their number in the result.
+            jobs: the jobs, by their number in the result; those that are returned are taken out.
             due_unix_ms: when all jobs that have not ended get a TimeoutError; 0 for never.
             is_any: whether to return once at least one job has ended.
         """
@@ -261,6 +229,8 @@ class Children:
             for number in jobs.keys() - told.keys():
                 told[number] = late = TimeoutError(f"job {jobs[number]} has not ended in time")
                 self._run.recorded(late, call.name)
+        for number in told:
+            del jobs[number]
         return sorted(told.items())
 
     def check_awaitable(self, jobs: Iterable[JobId]) -> None:
@@ -315,17 +285,6 @@ class Children:
             )
             run.suspend_for_fix(line, note)
             raise Suspended from None
-
-
-def _contexts(error: BaseException | None) -> set[int]:
-    """Return the ids of an exception, and of all that were being handled when it was raised."""
-    found: set[int] = set()
-    for each in (error, *leaves(error)) if error else ():
-        context: BaseException | None = each
-        while context is not None and id(context) not in found:
-            found.add(id(context))
-            context = context.__context__
-    return found
 
 
 def _record_of(stored: bytes) -> Record:

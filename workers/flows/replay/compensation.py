@@ -5,23 +5,13 @@ from msgspec.structs import replace
 from coord.workers.app.context import NoRetry
 from coord.workers.flows.errors import StepFailed, Suspended
 from coord.workers.flows.identity import READ
-from coord.workers.flows.records import (
-    UNDOING,
-    Record,
-    Status,
-    short_name,
-)
+from coord.workers.flows.records import UNDOING, Record, Status, short_name
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.children import Children
-from coord.workers.flows.replay.effects import (
-    Effects,
-)
+from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.run import Phase, Run
 from coord.workers.flows.replay.steps import StepCalls
-from coord.workers.flows.steps import (
-    Step,
-    closure_of,
-)
+from coord.workers.flows.steps import Step, closure_of
 
 
 class Compensation:
@@ -75,7 +65,7 @@ class Compensation:
         closure = closure_of(step.function).items()
         read = {READ + name: each for name, each in closure if READ + name in call.arguments}
         now = {**call.arguments, **{n: e for n, e in read.items() if call.arguments[n] is not None}}
-        return (self._run.hashed(now) or {}) != call.parts
+        return self._run.hashed(now) != call.parts
 
     def compensate(self, undoing: Record) -> Effects[None]:
         """Run the undos, latest first, and raise the outcome."""

@@ -13,14 +13,7 @@ from msgspec.structs import replace
 
 from coord.workers.flows.identity import READ, differing
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.records import (
-    DETACHED,
-    PASSED,
-    RESOLUTIONS,
-    Kind,
-    Record,
-    Status,
-)
+from coord.workers.flows.records import DETACHED, PASSED, RESOLUTIONS, Kind, Record, Status
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Strand
 from coord.workers.flows.replay.matching import (

@@ -1,20 +1,14 @@
 """What a call asks its shell to do. Each request of `messages` is an effect, too."""
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any, TypeVar
 
 from attrs import Factory, define, frozen
 
 from coord.workers.child_protocol import Tail
-from coord.workers.flows.messages import (
-    Limit,
-    Request,
-    StepStarted,
-)
+from coord.workers.flows.messages import Limit, Request, StepStarted
 from coord.workers.flows.records import STEP_LOG_BYTES_MAX
-from coord.workers.flows.steps import (
-    Step,
-)
+from coord.workers.flows.steps import Step
 
 T = TypeVar("T")
 
@@ -103,24 +97,33 @@ class Invoke:
 
     Attributes:
         step: the step.
-        key: its idempotency key.
+        name: the name of its record.
         limit: to be sent before a step that cannot be cancelled at its time limit.
         started: to be sent before it.
         attempt, attempts_max: the number of this attempt, and of the last one.
         is_cleanup: whether it starts although the job is known to be cancelled, or has failed.
         log: receives what it prints and logs.
+        emitted: how many items it has added to each stream.
     """
 
     step: Step
-    key: str
+    name: str
     limit: Limit | None
     started: StepStarted | None
     attempt: int
     attempts_max: int
     is_cleanup: bool
     log: Tail = Factory(lambda: Tail(STEP_LOG_BYTES_MAX))
+    emitted: dict[str, int] = Factory(dict)
 
 
-Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Request
+@frozen
+class Execute:
+    """Run the body of the function; the result is what it has returned, and what it has raised."""
+
+    body: Callable[[], Any]
+
+
+Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Execute | Request
 Effects = Generator[Effect, Any, T]
 FLUSH, BEGIN = Flush(), Begin()

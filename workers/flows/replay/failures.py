@@ -9,10 +9,7 @@ from coord.errors import CoordError
 from coord.workers.app.context import Declaration, NoRetry, Retry, Snooze
 from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.source import is_library, line_text
-from coord.workers.flows.steps import (
-    message_of,
-    trace_of,
-)
+from coord.workers.flows.steps import message_of, trace_of
 
 BUGS = (
     NameError, AttributeError, TypeError, ImportError, SyntaxError, AssertionError,
@@ -90,12 +87,12 @@ def has_any(error: BaseException, kinds: tuple[type[BaseException], ...]) -> boo
     return any(isinstance(each, kinds) for each in leaves(error))
 
 
-def chain(error: BaseException) -> Iterator[BaseException]:
-    """Yield an exception and those that were raised into it with `from`."""
+def chain(error: BaseException, link: str = "__cause__") -> Iterator[BaseException]:
+    """Yield an exception, those of its group, and those that `link` leads to from them."""
     seen: set[int] = set()
-    for first in leaves(error):
+    for first in (error, *leaves(error)):
         found: BaseException | None = first
         while found is not None and id(found) not in seen:
             seen.add(id(found))
             yield found
-            found = found.__cause__
+            found = getattr(found, link)

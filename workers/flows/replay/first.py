@@ -1,6 +1,7 @@
-"""The wait for the first of several signals, jobs and times: one call with one record."""
+"""Waits for a signal, or for the first of several signals, jobs and times."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from attrs import frozen
@@ -14,6 +15,8 @@ from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.effects import Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.signals import Head, Signals
+
+NO_DEFAULT: Any = object()
 
 
 @frozen
@@ -52,7 +55,7 @@ class Choices:
 
 
 class First:
-    """The calls of `Flow.first` in one run."""
+    """The calls of `Flow.first` and `Flow.wait` in one run."""
 
     def __init__(self, run: Run, signals: Signals, children: Children) -> None:
         self._run = run
@@ -68,9 +71,7 @@ class First:
 
     def winner(self, call: Call, strand: Strand, choices: Choices) -> Effects[Winner]:
         """Return the choice whose event was the earliest; the others are left as they are."""
-        record = yield from self._run.perform(
-            call, lambda record: self._decide(call, strand, choices, record)
-        )
+        record = yield from self._run.perform(call, partial(self._decide, call, strand, choices))
         name = record.winner
         if signal := choices.signals.get(name):
             return Winner(name, self._run.value(call, record, signal.kind))
@@ -78,6 +79,19 @@ class First:
             (outcome,) = results_of([handle], [(0, self._children.ending(call, handle.id))])
             return Winner(name, outcome.result())
         return Winner(name, None)
+
+    def signal(
+        self, call: Call, strand: Strand, signal: OnSignal, due_unix_ms: int, default: object
+    ) -> Effects[Any]:
+        """Return the value of the next signal of a name; `due_unix_ms` is 0 for no time limit."""
+        choices = Choices({"": signal}, {}, {"": due_unix_ms})
+        record = yield from self._run.perform(call, partial(self._decide, call, strand, choices))
+        if record.status is Status.DONE:
+            return self._run.value(call, record, signal.kind)
+        if default is not NO_DEFAULT:
+            return default
+        late = TimeoutError(f"no signal {signal.name!r} came in time, at {record.line}")
+        raise self._run.recorded(late, call.name)
 
     def _decide(
         self, call: Call, strand: Strand, choices: Choices, record: Record
@@ -99,6 +113,8 @@ class First:
                 record = self._signals.consume(call, record, head, kind, winner=name)
             elif is_due:
                 yield Race(record.due_unix_ms)
+                if call.kind is Kind.SIGNAL:
+                    return run.finish(call, record, Status.FAILED, error="no signal in time")
                 return run.finish(call, record, Status.DONE)
             else:
                 signals = tuple(each.name for each in choices.signals.values())

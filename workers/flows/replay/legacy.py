@@ -2,6 +2,7 @@
 
 Those versions told calls apart by their spelling and by bytecode. They also let a replay leave its
 journal, so theirs can hold records that no code comes to any more. Nothing here is ever stored.
+Their values are read by `values`, which lies below this package.
 """
 
 import dis
@@ -9,17 +10,20 @@ import functools
 import inspect
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from random import Random
+from random import Random as _Random
 from types import CodeType
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import RESOLUTIONS, Kind, Record, Status
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.source import callers, calling_frame, is_library, short_hash
 from coord.workers.flows.steps import Step, closure_of, decode_value, is_immutable
+from coord.workers.jobs.encoded import described_args
 
 T = TypeVar("T")
+Calls = list[tuple[str, dict[str, Any]]]
+_DRAW_BITS_MAX = 4096  # a multiple of the generator's words, so that splitting changes no value
 _QUESTIONS = (
     "ARGUMENTS", "RENAMED", "MOVED", "OTHER_KEY", "ONE_FEWER", "MUTATED", "OTHER_ITEMS",
 )  # fmt: skip
@@ -43,6 +47,12 @@ def step_digests(step: Step, keyed: Callable[[bytes], bytes]) -> Iterable[bytes]
         digest = digest_of(spelling)
         for each in (digest_of((digest, bound)), digest) if bound else (digest,):
             yield from (each, keyed(each))
+
+
+def enqueue_digests(given: Calls, plain: Calls, keyed: Callable[[bytes], bytes]) -> Iterable[bytes]:
+    """Yield the digests that an enqueue may have had; `plain` has its decoded arguments."""
+    for each in ([(name, described_args(args)) for name, args in given], plain):
+        yield from (digest := digest_of(each), keyed(digest))
 
 
 def has_arguments(record: Record, call: Call) -> bool:
@@ -100,12 +110,42 @@ class Draws:
             for name, each in journal.items()
             if each.kind is Kind.RANDOM
         }
-        self.sequences = {sequence for sequence, _, _ in self._records}
-        self._shifted: dict[str, Random] = {}
-        self._own_seeds: dict[object, Random | None] = {}
+        self._sequences = {sequence for sequence, _, _ in self._records}
+        self._shifted: dict[str, _Random] = {}
+        self._own_seeds: dict[object, _Random | None] = {}
         self._counts: Counter[object] = Counter()
 
-    def value(self, sequence: str, bits: int | None, value: T, make: Callable[[Random], T]) -> T:
+    def uuid(self, prefix: str, drawn: str) -> str:
+        """Return the digits of a UUID of a task, given the next ones in its sequence."""
+        if (sequence := f"{prefix}@uuid") not in self._sequences:
+            return drawn
+        return self._value(sequence, 128, drawn, lambda own: own.randbytes(16).hex())
+
+    def generator(self, prefix: str, seed: str, is_body: Callable[[], bool]) -> _Random | None:
+        """Return the random numbers of a task; None if none of them is recorded."""
+        if (sequence := f"{prefix}@random") not in self._sequences:
+            return None
+
+        def draw(bits: int | None, value: T, make: Callable[[_Random], T]) -> T:
+            return self._value(sequence, bits, value, make) if is_body() else value
+
+        class Random(_Random):  # by this name, it counts among the arguments of a step
+            def __reduce__(self) -> tuple[object, ...]:
+                return _Random, (), self.getstate()
+
+            def random(self) -> float:
+                return draw(None, super().random(), _Random.random)
+
+            def getrandbits(self, k: int, /) -> int:
+                if k <= _DRAW_BITS_MAX:
+                    drawn = hex(super().getrandbits(k))
+                    return int(draw(k, drawn, lambda own: hex(own.getrandbits(k))), 16)
+                low = self.getrandbits(_DRAW_BITS_MAX)
+                return low | self.getrandbits(k - _DRAW_BITS_MAX) << _DRAW_BITS_MAX
+
+        return Random(seed)
+
+    def _value(self, sequence: str, bits: int | None, value: T, make: Callable[[_Random], T]) -> T:
         """Return the value of a draw: `value` is next in its sequence, and `make` draws another."""
         frames = list(callers(calling_frame()))
         frames = [each for each in frames if not is_library(each, self._module)] or frames[:1]
@@ -121,11 +161,11 @@ class Draws:
             # After a shift, the sequence would repeat values that other draws have kept.
             source = self._own_seeds.get(line) or self._shifted.get(sequence)
             return make(source) if source else value
-        source = self._own_seeds[line] = Random(self._key(f"{name}/seed")) if record.hint else None
+        source = self._own_seeds[line] = _Random(self._key(f"{name}/seed")) if record.hint else None
         if source:
             make(source)
         if (kept := decode_value(record.value)) != value:
-            self._shifted.setdefault(sequence, Random(self._key(f"{sequence}/shifted")))
+            self._shifted.setdefault(sequence, _Random(self._key(f"{sequence}/shifted")))
         return cast("T", kept)
 
 

@@ -2,7 +2,6 @@
 
 import inspect
 import logging
-from asyncio import CancelledError
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
@@ -16,38 +15,13 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import Declaration, Link, NoRetry, Snooze
 from coord.workers.errors import BadArguments
 from coord.workers.flows.errors import Suspended
-from coord.workers.flows.messages import (
-    Answer,
-    Change,
-    Edit,
-    Leave,
-    Load,
-    Write,
-)
+from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Write
 from coord.workers.flows.ordered_sets import with_stable_sets
-from coord.workers.flows.records import (
-    ARGUMENTS,
-    UNDOING,
-    Kind,
-    Record,
-    Status,
-    decode_record,
-)
+from coord.workers.flows.records import ARGUMENTS, UNDOING, Kind, Record, Status, decode_record
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
-from coord.workers.flows.replay.effects import (
-    FLUSH,
-    Effects,
-    T,
-)
-from coord.workers.flows.replay.failures import (
-    bug_in,
-    cause_of,
-    chain,
-    has_any,
-    leaves,
-    origin_of,
-)
+from coord.workers.flows.replay.effects import FLUSH, Effects, T
+from coord.workers.flows.replay.failures import bug_in, cause_of, chain, has_any, leaves, origin_of
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
 from coord.workers.flows.replay.publisher import Publisher
@@ -58,15 +32,7 @@ from coord.workers.flows.replay.timers import Timers
 from coord.workers.flows.source import line_text
 from coord.workers.flows.steps import BadValue
 from coord.workers.flows.values import UNREADABLE_VALUE
-from coord.workers.jobs.durable import (
-    ACTS,
-    DEAD,
-    NOTES,
-    RECORDS,
-    STREAM_ENDS,
-    Mark,
-    decode_act,
-)
+from coord.workers.jobs.durable import ACTS, DEAD, NOTES, RECORDS, STREAM_ENDS, Mark, decode_act
 from coord.workers.jobs.job import JOURNAL_FORMAT
 from coord.workers.jobs.names import FLOW_GROUPS
 
@@ -90,9 +56,8 @@ class Replay:
         self.run = run = Run(link, declared, timer, log)
         self.steps = StepCalls(run)
         self.timers = Timers(run)
-        self.signals = Signals(run)
         self.children = Children(run)
-        self.first = First(run, self.signals, self.children)
+        self.first = First(run, Signals(run), self.children)
         self.publisher = Publisher(run)
         self.compensation = Compensation(run, self.steps, self.children)
         self.loops = Loops(run, self.children, self.compensation)
@@ -283,10 +248,8 @@ class Replay:
                 return
             for name in (name for each in chain(error) for name in run.records_of(each)):
                 journal.amend(name, replace(journal.records[name], is_fatal=True))
-        causes = {id(each) for each in (error, *chain(error))}
-        for handled, call in run.cleanups:
-            is_cleanup = id(handled) in causes or isinstance(handled, CancelledError)
-            if is_cleanup and call.kind is not Kind.UNDO and call.position > 0:
+        for call in run.cleanups_after(error, "__cause__"):
+            if call.kind is not Kind.UNDO and call.position > 0:
                 run.matcher.detach(call.name)
         if self._is_recorded(error):
             raise NoRetry(cause_of(error)) from None

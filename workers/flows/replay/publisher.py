@@ -18,7 +18,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.published import StreamItem, item_name
 
 VALUE_BYTES_MAX = 256 * 1024  # of a state, which is also in its record, and of an item
-STREAMS_BYTES_MAX = 64 * 1024 * 1024  # per job; every member keeps them in memory
+STREAMS_BYTES_MAX = 64 * 1024 * 1024  # per job; every member stores them
 ITEM_BYTES = 200  # counted for each item beside its value
 
 

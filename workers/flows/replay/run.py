@@ -18,15 +18,11 @@ from coord.workers.app.arguments import checkable
 from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
-from coord.workers.flows.digests import Digester
+from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.identity import Hasher, Parts
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.messages import (
-    Answer,
-    Change,
-    Sleep,
-)
+from coord.workers.flows.messages import Answer, Change, Sleep
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
     PASSED,
@@ -41,17 +37,8 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.replay.calls import Call, Strand, is_added_here
 from coord.workers.flows.replay.divergence import Divergence, Rule, resolution_name
-from coord.workers.flows.replay.effects import (
-    BEGIN,
-    FLUSH,
-    Effects,
-    Linger,
-    Settled,
-    T,
-    Turn,
-    Wait,
-)
-from coord.workers.flows.replay.failures import bug_in, is_expected, origin_of
+from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Linger, Settled, T, Turn, Wait
+from coord.workers.flows.replay.failures import bug_in, chain, is_expected, origin_of
 from coord.workers.flows.replay.legacy import Draws
 from coord.workers.flows.replay.matching import Matcher, is_same
 from coord.workers.flows.source import (
@@ -64,9 +51,7 @@ from coord.workers.flows.source import (
 from coord.workers.flows.steps import encode_value, message_of, trace_of
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.checks import TIME_MS_MAX
-from coord.workers.jobs.durable import (
-    mark_of,
-)
+from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JOURNAL_FORMAT
 
 LINGER_MS = 1_000
@@ -121,7 +106,6 @@ class Run:
         self.matcher = Matcher(self.journal, is_lenient=declared.is_lenient)
         self.values = Values(declared.codecs, link.job.name, is_lenient=declared.is_lenient)
         self.rule = Rule(self.journal, self.matcher, self.values.changed_fields)
-        self.digester = Digester()
         self.hasher = Hasher()
         self.body: CodeType | None = None
         self.is_dry = False
@@ -202,7 +186,7 @@ class Run:
         line = line_text(frame.f_code.co_filename, frame.f_lineno)
         call = Call(kind, label, line, frame.f_code, frame.f_lasti, is_added_here.get())
         if arguments is not None:
-            call.unkeyed_digest = self.digester.digest(arguments)
+            call.unkeyed_digest = digest_of(arguments)
             call.digest = self.keyed(call.unkeyed_digest)
         return call
 
@@ -212,25 +196,19 @@ class Run:
         secret = codecs.fingerprint(digest) if codecs and digest else digest
         return digest if secret == digest else short_hash(secret)
 
-    def hashed(self, arguments: Mapping[str, object], *, is_exact: bool = True) -> Parts | None:
-        """Return the hashes of arguments as they are stored; None if they cannot be encoded."""
-        parts = self.hasher.parts(arguments, is_exact=is_exact)
-        return (
-            parts and {n: self.keyed(e) for n, e in parts.items()}
-            if self.declared.codecs
-            else parts
-        )
+    def hashed(self, arguments: Mapping[str, object]) -> Parts:
+        """Return the hashes of arguments as they are stored; none if they cannot be encoded."""
+        return self._keyed_parts(self.hasher.parts(arguments) or {})
+
+    def _keyed_parts(self, parts: Parts) -> Parts:
+        return {n: self.keyed(each) for n, each in parts.items()} if self.declared.codecs else parts
 
     def give(self, call: Call, arguments: Mapping[str, object], *, is_exact: bool = True) -> None:
         """Make some arguments part of the identity of a call."""
-        parts = self.hasher.parts(arguments, is_exact=is_exact)
-        call.arguments, call.parts = arguments, parts or {}
-        if parts is not None:
-            said = b"".join(name.encode() + each for name, each in parts.items())
-            call.digest = call.unkeyed_digest = short_hash(said)
-            if self.declared.codecs:
-                call.digest = self.keyed(call.digest)
-                call.parts = {name: self.keyed(each) for name, each in parts.items()}
+        call.arguments = arguments
+        if (parts := self.hasher.parts(arguments, is_exact=is_exact)) is not None:
+            call.unkeyed_digest = short_hash(b"".join([n.encode() + e for n, e in parts.items()]))
+            call.digest, call.parts = self.keyed(call.unkeyed_digest), self._keyed_parts(parts)
 
     def match(self, strand: Strand, call: Call) -> Call:
         """Give a call the name of its record, and return it."""
@@ -250,6 +228,11 @@ class Run:
         bug, trace = bug_in(handled, self.declared), handled.__traceback__
         is_caught = bug is not None and is_expected(bug, callers(trace and trace.tb_frame))
         return None if is_caught else bug
+
+    def cleanups_after(self, error: BaseException | None, link: str) -> list[Call]:
+        """Return the calls that have handled a cancellation, or an exception in a `chain`."""
+        causes = {id(each) for each in chain(error, link)} if error else ()
+        return [c for e, c in self.cleanups if id(e) in causes or isinstance(e, CancelledError)]
 
     def confirm(self, call: Call, name: str, problem: str, fix: str, choice: str) -> None:
         """Suspend the function, unless a person has accepted a problem of a call with a record."""
@@ -342,12 +325,7 @@ class Run:
             record = call.new_record(Status.WAITING, since_ms)
         is_early = self.is_early(call)
         self.early_calls += is_early
-        if (
-            record.order
-            and call.kind is Kind.SLEEP
-            and not is_same(record, call)
-            and not record.note
-        ):
+        if call.kind is Kind.SLEEP and record.order and not (record.note or is_same(record, call)):
             record = replace(record, note="keeps its end, although the code now asks for another")
             self.journal.amend(call.name, record)
         try:

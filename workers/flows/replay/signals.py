@@ -1,4 +1,4 @@
-"""Waits for signals. The time at which a signal was sent decides, not when a worker sees it."""
+"""Reads and consumes signals. The time of sending counts, not when a worker sees one."""
 
 from contextlib import suppress
 from typing import Any
@@ -12,13 +12,11 @@ from coord.workers.codecs.sealing import lacks_seal
 from coord.workers.flows.messages import Change, Edit, Peek
 from coord.workers.flows.records import Record, Status
 from coord.workers.flows.replay.calls import Call
-from coord.workers.flows.replay.effects import Effects, Race, Wait
+from coord.workers.flows.replay.effects import Effects, Race
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import BadValue
 from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.jobs.durable import SentSignal, decode_signal
-
-NO_DEFAULT: Any = object()
 
 
 @frozen
@@ -36,42 +34,12 @@ class Head:
 
 
 class Signals:
-    """The waits for signals of one run."""
+    """The signals of one run."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
         self._consumed: dict[str, str] = {}
         """For each name, the last signal that was consumed; the store may still have it."""
-
-    def receive(
-        self, call: Call, name: str, kind: Any, due_unix_ms: int, default: object
-    ) -> Effects[Any]:
-        """Return the value of the next signal of a name; `due_unix_ms` is 0 for no time limit."""
-        run = self._run
-
-        def work(record: Record) -> Effects[Record]:
-            while not record.is_final:
-                yield from run.begin(call, is_lazy=True)
-                record = run.pending(call, record, due_unix_ms)
-                is_due = run.is_due(record)  # before the read, which then has all that are in time
-                head = yield from self.peek(name)
-                if head and not (is_due and head.signal.unix_ms > record.due_unix_ms):
-                    yield head.race
-                    record = self.consume(call, record, head, kind)
-                elif is_due:
-                    yield Race(record.due_unix_ms)
-                    record = run.finish(call, record, Status.FAILED, error="no signal in time")
-                else:
-                    yield from run.wait(Wait(record.due_unix_ms, (name,)))
-            return record
-
-        record = yield from run.perform(call, work)
-        if record.status is Status.DONE:
-            return run.value(call, record, kind)
-        if default is not NO_DEFAULT:
-            return default
-        late = TimeoutError(f"no signal {name!r} came in time, at {record.line}")
-        raise run.recorded(late, call.name)
 
     def peek(self, name: str) -> Effects[Head | None]:
         """Return the next signal of a name, without consuming it; None if there is none."""
@@ -94,9 +62,7 @@ class Signals:
             run.log.warning("%s %s", call, note)
             return run.journal.keep(call.name, replace(record, note=note), taking)
         fields.update(value=signal.value, by=signal.by)
-        if (
-            runs_code(kind) and not record.is_legacy
-        ):  # what is valid now need not be at a later replay
+        if runs_code(kind) and not record.is_legacy:  # it need not be valid at a later replay
             with suppress(*UNREADABLE_VALUE):
                 value, shape = run.values.encode_as(run.values.decode(signal.value, kind), kind)
                 fields.update(value=value, types=shape)

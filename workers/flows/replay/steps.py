@@ -15,11 +15,7 @@ from coord.workers.flows.digests import state_of
 from coord.workers.flows.errors import StepFailed, misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.journal import putting
-from coord.workers.flows.messages import (
-    Limit,
-    StepStarted,
-    Write,
-)
+from coord.workers.flows.messages import Limit, StepStarted, Write
 from coord.workers.flows.records import (
     LOGS_BYTES_MAX,
     NOTHING,
@@ -33,21 +29,11 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import Call, Strand
-from coord.workers.flows.replay.effects import (
-    BEGIN,
-    FLUSH,
-    Effects,
-    Invoke,
-    Wait,
-)
+from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Invoke, Wait
 from coord.workers.flows.replay.failures import has_any
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import short_hash
-from coord.workers.flows.steps import (
-    BadValue,
-    Step,
-    trace_of,
-)
+from coord.workers.flows.steps import BadValue, Step, trace_of
 from coord.workers.flows.values import can_be_kept
 from coord.workers.jobs.job import wait_ms
 from coord.workers.jobs.tracebacks import headline, short_headline
@@ -95,7 +81,7 @@ class StepCalls:
         defaults = step.defaults(names)
         given = {name: each for name, each in defaults.items() if each is not ...}
         loose = self._run.hasher.loose
-        hashes = self._run.hashed(given) or {}
+        hashes = self._run.hashed(given)
         self._run.hasher.loose = loose
         return {name: hashes.get(name) for name in defaults}
 
@@ -194,7 +180,7 @@ class StepCalls:
         mutable = {name: each for name, each in arguments.items() if type(each) not in SCALARS}
         if not (mutable or record.has_mutated):
             return record
-        after = (mutable and run.hashed(mutable)) or {}
+        after = run.hashed(mutable)
         changed = [name for name, each in after.items() if each != call.parts.get(name, each)]
         if run.open_calls > 1:  # other tasks may have changed the variables that it reads
             changed = [name for name in changed if not name.startswith(READ)]
@@ -212,7 +198,7 @@ class StepCalls:
         attempts_max = step.options.attempts_max or run.link.job.attempts_max
         is_cleanup = run.cancel is not None or run.is_frozen
         return Invoke(
-            step, run.key(call.name), limit, started, record.attempts + 1, attempts_max, is_cleanup
+            step, call.name, limit, started, record.attempts + 1, attempts_max, is_cleanup
         )
 
     def _returned(

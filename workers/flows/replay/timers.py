@@ -1,17 +1,8 @@
 """Timers: the recorded clock, sleeps, and the timeouts of asyncio."""
 
-from coord.workers.flows.records import (
-    Kind,
-    Record,
-    Status,
-)
+from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay.calls import Call
-from coord.workers.flows.replay.effects import (
-    Alarm,
-    Effects,
-    Race,
-    Wait,
-)
+from coord.workers.flows.replay.effects import Alarm, Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
 
 
