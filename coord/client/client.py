@@ -17,6 +17,7 @@ import attrs
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
 from coord.client.auth import Auth
+from coord.client.claims import ClaimSink
 from coord.client.driver import Driver
 from coord.client.locks import Held, block_locks
 from coord.client.node_calls import NodeCalls
@@ -25,6 +26,7 @@ from coord.client.portal import Portal
 from coord.client.reserve import may_use_reserve
 from coord.client.session import Session
 from coord.client.settings import Settings, check_blocked
+from coord.client.waiting_claim import Carrier
 from coord.client.watch import Watch
 from coord.errors import ErrorCode, NotDone, Refused
 from coord.process import forks as process
@@ -511,6 +513,7 @@ class Client(NodeCalls):
         no_put: bool = False,
         no_delete: bool = False,
         progress: bool = False,
+        subfolder: Text = b"",
     ) -> Watch:
         """Follow a key or a range (see `get` for how one is named).
 
@@ -525,6 +528,8 @@ class Client(NodeCalls):
             no_delete: leave out deletes.
             progress: also return batches without events that report the revision up to which the
                 watch is complete.
+            subfolder: only keys that go on with this after the first slash behind `key`. With
+                "orders/" and "state", that is "orders/17/state", but not "orders/17/items/1".
 
         Returns:
             A watch that is being created. Iterate it, or first `await` it to be sure that it is
@@ -542,10 +547,14 @@ class Client(NodeCalls):
                 no_put=no_put,
                 no_delete=no_delete,
                 progress=progress,
+                subfolder=ops.text_bytes(subfolder),
             )
         )
 
     # --- what the face's own parts need ---
+
+    def _carry_claims(self, sources: bytes, lease: int, target: bytes, sink: ClaimSink) -> Carrier:
+        return self._driver.open_claims(sources, lease, target, sink)
 
     def _leave_parent(self) -> None:
         """In a forked child, begin again without the parent's connections and sessions."""

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from coord.client.answers import Waiter
 from coord.client.authenticator import Authenticator
+from coord.client.claims import ClaimLane, ClaimSink
 from coord.client.leases import KeptLease, LeaseKeeper, Renewal
 from coord.client.packets import NEVER_MS
 from coord.client.reads import LEADER, ReadLane
@@ -20,6 +21,7 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import (
     Challenge,
+    ClaimWaiting,
     FrameRejected,
     HelloReply,
     LoggedIn,
@@ -56,6 +58,8 @@ class ClientCore:
         self.writes = WriteLane(settings, self.routes, wire)
         self.reads = ReadLane(settings, self.routes, wire)
         self.watches = WatchTable(settings, self.routes, wire)
+        self.claims: list[ClaimLane] = []
+        self._wire = wire
         self.leases = LeaseKeeper(self._submit_renewal)
         self.malformed_count = 0
         self.greeting: HelloReply | None = None
@@ -96,6 +100,12 @@ class ClientCore:
         """Note that the application has consumed watch events."""
         self.watches.consumed(receipt)
 
+    def open_claims(self, sources: bytes, lease: int, target: bytes, sink: ClaimSink) -> ClaimLane:
+        """Make the lane of a claimer; it is served while it is in `claims`."""
+        lane = ClaimLane(self._settings, self.routes, self._wire, sink, (sources, lease, target))
+        self.claims.append(lane)
+        return lane
+
     def start_renewing(
         self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]
     ) -> KeptLease:
@@ -129,7 +139,13 @@ class ClientCore:
             self.routes.took(address, len(payload))
         if type(frame) is WriteReply:
             self.routes.believe(frame.leader)
-            self.writes.replied(frame, now_ms)
+            if lane := self._claimer(frame.writer):
+                lane.received(frame, now_ms)
+            else:
+                self.writes.replied(frame, now_ms)
+        elif type(frame) is ClaimWaiting:
+            if lane := self._claimer(frame.writer):
+                lane.received(frame, now_ms)
         elif type(frame) is ReadReply:
             self.reads.replied(frame, now_ms)
         elif type(frame) is WatchEvents:
@@ -153,7 +169,7 @@ class ClientCore:
                 self.log_ins.received(address, frame, now_ms)
             case WriteRejected():
                 self._believe_refusal(address, frame, now_ms)
-                self.writes.rejected(address, frame, now_ms)
+                self._write_rejected(address, frame, now_ms)
             case ReadRejected():
                 self._believe_refusal(address, frame, now_ms)
                 self.reads.rejected(address, frame, now_ms)
@@ -167,6 +183,18 @@ class ClientCore:
                 self.routes.refused(address, frame.code, now_ms)
             case _:
                 raise AssertionError(frame)
+
+    def _claimer(self, writer: int) -> ClaimLane | None:
+        for lane in self.claims:
+            if lane.writer == writer:
+                return lane
+        return None
+
+    def _write_rejected(self, address: str, frame: WriteRejected, now_ms: float) -> None:
+        if lane := self._claimer(frame.writer):
+            lane.received(frame, now_ms)
+        else:
+            self.writes.rejected(address, frame, now_ms)
 
     def _believe_refusal(
         self, address: str, frame: WriteRejected | ReadRejected, now_ms: float
@@ -188,6 +216,8 @@ class ClientCore:
         self.writes.link_lost(address, now_ms)
         self.reads.link_lost(address, now_ms)
         self.watches.link_lost(address, now_ms)
+        for lane in self.claims:
+            lane.link_lost(address)
 
     def hashed(self, salt: bytes, iterations: int, salted: bytes, now_ms: float) -> None:
         """Handle the result of `Wire.hash_password`."""
@@ -204,6 +234,8 @@ class ClientCore:
         writes_ms = self.writes.flush(now_ms)
         reads_ms = self.reads.flush(now_ms)
         self.watches.flush(now_ms)
+        for lane in () if writes_ms else self.claims:  # behind the writes, to share their entry
+            lane.flush(now_ms)
         if writes_ms and reads_ms:
             return min(writes_ms, reads_ms)
         return writes_ms or reads_ms
@@ -229,7 +261,8 @@ class ClientCore:
         ):
             return now_ms + TICK_MS
         heartbeat_ms = now_ms + self._settings.heartbeat_ms if len(self.watches) else NEVER_MS
-        return min(self.leases.wake_ms, heartbeat_ms)
+        claims_ms = (max(lane.step_at_ms, now_ms + TICK_MS) for lane in self.claims)
+        return min(self.leases.wake_ms, heartbeat_ms, *claims_ms)
 
     @property
     def is_stranded(self) -> bool:
@@ -242,6 +275,8 @@ class ClientCore:
         """End all requests and watches; the caller closes the connections."""
         self.writes.close()
         self.reads.close()
+        for lane in self.claims:
+            lane.close()
         self.watches.close(error_from(ErrorCode.STOPPING, "the client was closed"))
 
     def _submit_renewal(self, op: LeaseKeepAlive, until_ms: float, renewal: Renewal) -> None:

@@ -17,6 +17,7 @@ import attrs
 from coord.auth import scram
 from coord.client import ops
 from coord.client.channel import LoopChannel, LoopDialer
+from coord.client.claims import ClaimLane, ClaimSink
 from coord.client.clock import Alarm, boot_s
 from coord.client.core import TICK_MS, ClientCore
 from coord.client.credentials import Credentials
@@ -28,6 +29,7 @@ from coord.client.loop_caller import LoopCaller
 from coord.client.packets import NEVER_MS
 from coord.client.settings import Settings, check_timeout
 from coord.client.shield import outlasting
+from coord.client.waiting_claim import Carrier
 from coord.client.watch import Watch, WatchFeed
 from coord.client.watchdog import Watchdog
 from coord.client.watches import BatchReceipt, HeldWatch
@@ -35,7 +37,8 @@ from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.old_names.renamed import add_old_names
 from coord.process import forks as process
 from coord.protocol.frames import WatchCreate
-from coord.protocol.requests import CloseWriter, Range, ReadOp, WriteOp
+from coord.protocol.requests import CloseWriter, Range, ReadOp, Txn, WriteOp
+from coord.protocol.waiting_claims import Demand
 from coord.transport.base import LinkEvent, TransportError
 
 MESSAGES_PER_TURN = 16  # then other callbacks of the event loop can run
@@ -49,6 +52,21 @@ _RESTART_PAUSE_S_MAX = 10.0  # the same interval if it cannot start
 _BLOCK_MS = 200.0  # a timer that is later than this shows a blocked loop
 FORKED = "this client belongs to the parent process; create a new one"
 _PASSWORD_POLL_S = 0.25
+
+
+@attrs.frozen
+class _LaneCarrier:
+    lane: ClaimLane
+    changed: Callable[[ClaimLane], None]
+    release: Callable[[], None]
+
+    def ask(self, demand: Demand, *, wants_notice: bool) -> None:
+        self.lane.ask(demand, wants_notice=wants_notice)
+        self.changed(self.lane)
+
+    def write(self, txn: Txn) -> None:
+        self.lane.write(txn)
+        self.changed(self.lane)
 
 
 class Driver:
@@ -343,6 +361,17 @@ class Driver:
             return
         self._core.consumed(receipt)
         self._arm(self.now_ms())
+
+    def open_claims(self, sources: bytes, lease: int, target: bytes, sink: ClaimSink) -> Carrier:
+        """Return the carrier for the claims of one claimer; the client must be running."""
+        lane = self._core.open_claims(sources, lease, target, sink)
+        return _LaneCarrier(lane, self._claim_changed, partial(self._core.claims.remove, lane))
+
+    def _claim_changed(self, lane: ClaimLane) -> None:
+        if not self.is_running:
+            lane.close()
+        elif self._flushing_pid != process.pid:
+            self._schedule_flush()
 
     # --- leases ---
 

@@ -85,6 +85,7 @@ class Endpoint:
     """How many reads in a row it has left unanswered or refused for lack of a leader."""
     unread_until_ms: float = 0.0
     """Until when reads prefer other nodes because of that."""
+    holds_claims: bool = False
 
 
 class Routes:
@@ -189,6 +190,7 @@ class Routes:
         self.user = reply.user
         endpoint.node = reply.node
         endpoint.cluster = reply.cluster
+        endpoint.holds_claims = reply.holds_claims
         if reply.term and not self._cluster:
             self.settle_on(reply.cluster)
         endpoint.leaderless_since_ms = (
@@ -386,6 +388,10 @@ class Routes:
         """Whether the node there has greeted on the standing connection."""
         endpoint = self._endpoints.get(address)
         return endpoint is not None and endpoint.ready
+
+    def holds_claims(self, address: str) -> bool:
+        """Whether the node there knows waiting claims."""
+        return self._endpoints[address].holds_claims
 
     def knows_leader(self, address: str) -> bool:
         """Whether the node there named a leader in its last greeting."""

@@ -20,6 +20,7 @@ from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode, HistoryCompacted
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
+from coord.protocol.folders import in_subfolder
 from coord.protocol.frames import (
     WatchCancel,
     WatchCanceled,
@@ -278,6 +279,8 @@ class WatchTable:
         events = frame.events
         if events and events[0].kv.mod_revision < floor:
             events = tuple(e for e in events if e.kv.mod_revision >= floor)
+        if (wish := held.wish).subfolder:  # members of 0.4.0 send all keys
+            events = tuple(e for e in events if in_subfolder(e.kv.key, wish.key, wish.subfolder))
         if frame.more:
             held.pieces.extend(events)
             held.receipts.append(arrival)
@@ -467,6 +470,7 @@ class WatchTable:
             no_delete=request.no_delete,
             # Always advance: a watch that was idle for long must not request compacted history.
             progress=True,
+            subfolder=request.subfolder,
         )
         if not self._wire.send(address, client_frames.encode(frame)):
             self._unplace(held, now_ms + self._settings.retry_ms)

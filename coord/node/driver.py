@@ -249,7 +249,7 @@ class Node:
         self._poll_peers()
         self._write_down()
         received = frontend.receive(now_ms)
-        group.is_watched = self._connections.streams.is_watched
+        group.is_watched = self._connections.is_followed
         self._pass_time(now_ms)
         frontend.submit(now_ms)
         self._write_down()

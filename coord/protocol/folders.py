@@ -11,3 +11,9 @@ def folder_of(key: bytes, depth: int) -> tuple[bytes, bytes]:
         return key, key + b"\0"
     stem = key[: -len(parts[-1]) - 1]
     return stem + b"/", stem + b"0"  # the byte after the slash
+
+
+def in_subfolder(key: bytes, prefix: bytes, subfolder: bytes) -> bool:
+    """Tell whether a key goes on with `subfolder` after the first slash behind its prefix."""
+    end = key.find(b"/", len(prefix)) + 1
+    return not subfolder or (end > 0 and key.startswith(subfolder, end))

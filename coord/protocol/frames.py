@@ -25,6 +25,7 @@ from coord.protocol.requests import (
     TxnOp,
     WriteOp,
 )
+from coord.protocol.waiting_claims import Demand, Part
 
 _RENEWALS = {LeaseKeepAlive}
 _NESTING = {Txn, ForEach}
@@ -78,6 +79,8 @@ class WatchCreate(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=4)
     no_put: bool = False
     no_delete: bool = False
     progress: bool = False
+    subfolder: RangeEnd = b""
+    """Only keys that go on with this after the first slash behind `key`. 0.4.0 ignores it."""
 
 
 class WatchCancel(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
@@ -115,6 +118,25 @@ class LogInProof(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=9):
     proof: Annotated[bytes, Meta(min_length=32, max_length=32)]
 
 
+class ClaimFrame(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Write `number` of `writer`: a claim that waits until it can take keys; see waiting_claims.py.
+
+    It is answered like a WriteFrame, and acknowledges all lower numbers. Another one with the same
+    number replaces it. Only for nodes whose greeting says `holds_claims`.
+    """
+
+    writer: Annotated[int, Meta(ge=1, le=2**63 - 1)]
+    number: Annotated[int, Meta(ge=1, le=2**63 - 1)]
+    sources: bytes
+    """Encoded Sources, so that a node decodes them once for all claims that have the same."""
+    lease: Annotated[int, Meta(ge=1, le=2**63 - 1)]
+    target: Part
+    demand: Demand
+    wants_notice: bool = False
+    """Whether to send ClaimWaiting if there is nothing to take."""
+    use_reserve: bool = False
+
+
 ClientFrame = (
     Hello
     | WriteFrame
@@ -125,6 +147,7 @@ ClientFrame = (
     | AnswerCredit
     | LogIn
     | LogInProof
+    | ClaimFrame
 )
 
 # --- node to client ---------------------------------------------------------------------------
@@ -147,6 +170,8 @@ class HelloReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     """The user of this connection, by log-in or certificate."""
     incarnation: int = 0
     """Differs after each restore, unlike `cluster`; 0: unknown."""
+    holds_claims: bool = False
+    """Whether the node knows ClaimFrame."""
 
 
 class WriteReply(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -256,6 +281,13 @@ class LogInRefused(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1
     detail: str = ""
 
 
+class ClaimWaiting(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=14):
+    """The node holds this claim, and has nothing for it now."""
+
+    writer: int
+    number: int
+
+
 NodeFrame = (
     HelloReply
     | WriteReply
@@ -270,6 +302,7 @@ NodeFrame = (
     | Challenge
     | LoggedIn
     | LogInRefused
+    | ClaimWaiting
 )
 
 # --- what a log entry holds -------------------------------------------------------------------

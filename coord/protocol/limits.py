@@ -48,6 +48,12 @@ WATCH_BATCH_BYTES_MAX = 1 * MIB
 WATCH_SILENCE_MS = 30_000  # a client with watches that is silent for this long is disconnected
 WATCH_PROGRESS_MS = 1_000  # interval at which an idle watch is told the current revision
 
+# --- waiting claims ---------------------------------------------------------------------------
+CLAIM_SOURCES_MAX = 1024  # names and patterns of one claim
+CLAIM_GROUPS_MAX = 10_000  # different lists of them on one node
+CLAIM_REPEAT_MS = 1_000  # a client repeats its claim at this interval
+CLAIM_SILENCE_MS = 3_000  # without that, a node drops it: its client may be frozen or cut off
+
 # --- history ----------------------------------------------------------------------------------
 HISTORY_REVISIONS = 100_000  # kept behind the newest by automatic compaction; 0 keeps all
 HISTORY_BYTES = 256 * MIB  # maximum size of the history; 0 for no limit

@@ -21,6 +21,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
+from operator import attrgetter
 
 import msgspec
 
@@ -36,6 +37,7 @@ _INDEX_CHANGES = 8  # larger records are indexed by key when searched
 _PART_CHANGES = 256  # of a record with runs, fetched together
 _FOLLOWED_CHANGES = 16  # of one key, one by one
 _PUT, _DELETE = EventKind.PUT, EventKind.DELETE  # the members of an enum are slow to look up
+_written_key = attrgetter("kv.key")
 _SHIFT = CHUNK_REVISIONS.bit_length() - 1
 _MASK = CHUNK_REVISIONS - 1
 
@@ -304,6 +306,19 @@ class History:
         at = first - self.base
         begin, end = at & _MASK, (at & _MASK) + revisions_max
         return self.records[at >> _SHIFT][begin:end], self.befores[at >> _SHIFT][begin:end]
+
+    def folders(self, first: int) -> tuple[dict[bytes, None], bool]:
+        """See `Store.changed_folders`."""
+        keys: list[bytes] = []
+        has_runs = False
+        for entry in map(self.entry, range(first, self.revision + 1)):
+            if type(entry) is KeyValue:
+                keys.append(entry.key)
+            elif type(entry) is Record:
+                has_runs |= bool(entry.runs)
+                for start, stop, is_run in entry.stretches():
+                    keys += () if is_run else map(_written_key, entry.changes[start:stop])
+        return {key[: key.rfind(b"/") + 1]: None for key in keys}, has_runs
 
     def change_count(self, revision: int) -> int:
         """Return the number of changes in a kept revision."""

@@ -238,6 +238,21 @@ class Store:
         """Return the keys of a lease, for immediate use; none if it does not exist."""
         return self._space.keys_of(lease)
 
+    def stored_answer(self, writer: int, number: int) -> Reply | None:
+        """Return the answer to a write that was applied and is not acknowledged yet."""
+        found = self._writers.table.get(writer)
+        return None if found is None else found.answer(number)
+
+    def changed_folders(self, first_revision: int) -> tuple[dict[bytes, None], bool] | None:
+        """Return the folders of the keys that have changed from a revision on.
+
+        Returns:
+            Each up to its last slash, and whether the keys of large deletes were left out. None if
+            that history is not in memory.
+        """
+        history = self._space.history
+        return history.folders(first_revision) if first_revision > history.first else None
+
     def next_deadline_ms(self) -> int | None:
         """Return the cluster time of the next lease expiry, None without leases."""
         return self._space.leases.next_deadline_ms()

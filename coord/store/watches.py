@@ -12,6 +12,7 @@ import attrs
 import msgspec
 
 from coord.old_names.renamed import add_old_names
+from coord.protocol.folders import in_subfolder
 from coord.protocol.model import Event, EventKind
 from coord.store.spans import high_of, prefix_end
 
@@ -25,11 +26,16 @@ class WatchSpec:
     prev_kv: bool = False
     no_put: bool = False
     no_delete: bool = False
+    subfolder: bytes = b""
 
     def covers(self, key: bytes) -> bool:
         """Whether a key is in the range of a spec that has one."""
         high = high_of(self.range_end)
         return key >= self.key and (high is None or key < high)
+
+    def passes(self, key: bytes) -> bool:
+        """Whether a key of the range is in the wanted subfolder, if there is one."""
+        return in_subfolder(key, self.key, self.subfolder)
 
 
 @attrs.frozen
@@ -168,6 +174,8 @@ class WatchIndex:
         for event in events:
             for group in self._groups_of(event.kv.key):
                 if (group.spec.no_put or group.spec.no_delete) and not group.sees(event.kind):
+                    continue
+                if group.spec.subfolder and not group.spec.passes(event.kv.key):
                     continue
                 if group.number not in seen:
                     seen[group.number] = (group, [])

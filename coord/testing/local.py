@@ -24,10 +24,13 @@ from typing import Any, ParamSpec, Self, TypeVar, cast
 
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.client import ops
+from coord.client.claims import ClaimSink
 from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
+from coord.client.waiting_claim import Carrier
 from coord.client.watch import WatchBatch
 from coord.errors import CoordError, ErrorCode, MaybeDone, error_from
+from coord.protocol.folders import in_subfolder
 from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.ids import LogIndex
 from coord.protocol.model import Event, EventKind
@@ -54,6 +57,7 @@ from coord.protocol.requests import (
     WriteOp,
 )
 from coord.store.machine import Store
+from coord.testing.local_claims import Link, LocalCarrier, LocalClaims
 
 R = TypeVar("R")
 P = ParamSpec("P")
@@ -87,6 +91,7 @@ class LocalCluster:
         self._watches: list[LocalWatch] = []
         self._cut: list[LocalWatch] = []
         self._sessions: list[LocalSession] = []
+        self._claims = LocalClaims()
 
     def client(self) -> "LocalClient":
         """Return another client."""
@@ -96,7 +101,9 @@ class LocalCluster:
         """Apply one write at the current time and notify the watches."""
         self.applied.append(op)
         frame = WriteFrame(_UNRECORDED_WRITER, 0, len(self.applied), (op,))
-        return self._apply((frame,))[0][0]
+        reply = self._apply((frame,))[0][0]
+        self._claims.serve(self.store)
+        return reply
 
     @warns_of_bare_ms
     def advance(self, by_ms: int | timedelta | None = None, *, by: Duration | None = None) -> None:
@@ -110,6 +117,7 @@ class LocalCluster:
             for session in awake:
                 self.write(LeaseKeepAlive(session.lease))
             self._apply(())
+            self._claims.serve(self.store)
         self.notice_lost_sessions()
 
     def notice_lost_sessions(self) -> None:
@@ -154,6 +162,9 @@ class LocalCluster:
         """Stop renewing the lease of this session."""
         if session in self._sessions:
             self._sessions.remove(session)
+
+    def _carrier(self, link: Link, claim: tuple[bytes, int, bytes], sink: ClaimSink) -> Carrier:
+        return LocalCarrier(self._claims, lambda: self.store, link, claim, sink)
 
     def _apply(self, frames: tuple[WriteFrame, ...]) -> tuple[tuple[Reply, ...], ...]:
         index = LogIndex(self.store.applied_index + 1)
@@ -218,7 +229,9 @@ class LocalWatch:
         end: bytes,
         start_revision: int,
         no_delete: bool,
+        subfolder: bytes = b"",
     ) -> None:
+        self._subfolder = subfolder
         self._cluster = cluster
         self._start_revision = start_revision
         self._no_delete = no_delete
@@ -283,6 +296,8 @@ class LocalWatch:
         if self._no_delete and event.kind is EventKind.DELETE:
             return False
         key = event.kv.key
+        if self._subfolder and not in_subfolder(key, self._key, self._subfolder):
+            return False
         if not self._end:
             return key == self._key
         return self._key <= key and (self._end == ops.FROM_KEY_END or key < self._end)
@@ -383,10 +398,17 @@ class LocalClient:
         from_key: bool = False,
         start_revision: int = 0,
         no_delete: bool = False,
+        subfolder: Text = b"",
     ) -> LocalWatch:
         """See Client.watch."""
         start, end = ops.key_range(key, range_end, prefix, from_key)
-        return LocalWatch(self.cluster, start, end, start_revision, no_delete)
+        return LocalWatch(
+            self.cluster, start, end, start_revision, no_delete, ops.text_bytes(subfolder)
+        )
+
+    def _carry_claims(self, sources: bytes, lease: int, target: bytes, sink: ClaimSink) -> Carrier:
+        link = Link(lambda txn: self._write(txn, TxnReply))
+        return self.cluster._carrier(link, (sources, lease, target), sink)
 
     def _write(self, op: WriteOp, kind: type[R]) -> R:
         if self._requests_to_lose:

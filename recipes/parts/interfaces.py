@@ -97,6 +97,7 @@ class KeyStore(Protocol):
         prefix: bool = False,
         start_revision: int = 0,
         no_delete: bool = False,
+        subfolder: Text = b"",
     ) -> AbstractAsyncContextManager[Following]:
         """Watch a key or a prefix from a revision on; 0 means from now on."""
         ...

@@ -10,6 +10,7 @@ from coord.node.clients.probes import Probes
 from coord.node.clients.proposer import Proposer
 from coord.node.clients.read_server import ReadServer
 from coord.node.clients.streams import Streams
+from coord.node.clients.waiting_claims import WaitingClaims
 from coord.node.clients.writes import Writes
 from coord.node.log.consensus import Consensus
 from coord.node.log.reads import Reads
@@ -26,6 +27,7 @@ from coord.transport.base import ClientListener, PeerTransport
 # get the interpreter lock.
 _PART_WAKE_MS = 1.0
 _EXPIRE_TICKS = 50
+_CLAIM_TICKS = 25
 _REFUSE_AFTER_MS = 500.0  # in a shorter iteration, excess requests wait in their connections
 
 
@@ -44,6 +46,12 @@ class Connections:
         self.writes = Writes(self.outbox, settings.reply_bytes_max, name_of)
         self.guard = Guard(listener, draw)
         self.streams = Streams(settings, listener, self.guard)
+        self.claims = WaitingClaims(settings, listener, self.outbox, self.writes, self.guard)
+
+    @property
+    def is_followed(self) -> bool:
+        """Whether a client waits for changes here."""
+        return self.streams.is_watched or self.claims.count > 0
 
 
 class Frontend:
@@ -66,6 +74,8 @@ class Frontend:
         self._listener = connections.listener
         self._writes = writes = connections.writes
         self._streams = streams = connections.streams
+        self._claims = connections.claims
+        self._has_claimed = False
         self._consensus = consensus
         self._applier = applying
         self._replica = replica
@@ -113,6 +123,7 @@ class Frontend:
             report=report,
             guard=guard,
             time=time,
+            claims=self._claims,
         )
         self.probes = Probes(consensus, applying)
 
@@ -124,6 +135,8 @@ class Frontend:
     def next_wake_ms(self, now_ms: float, tick_at_ms: float) -> float:
         """Return when there is work without new input; at the latest `tick_at_ms`."""
         if self._read_server.busy or self.proposing.can_go_on or self._intake.deferred:
+            return now_ms
+        if self._has_claimed or (self._claims.is_searching and not self._applier.is_vacated):
             return now_ms
         if self._read_server.reads_long or self._streams.can_move(self._applier.store):
             return now_ms + _PART_WAKE_MS
@@ -146,6 +159,9 @@ class Frontend:
 
     def submit(self, now_ms: float) -> None:
         """Propose or forward the collected writes, and request one index for the reads."""
+        self._has_claimed = False
+        if not self._applier.is_vacated:
+            self._claims.propose(self._applier.store, now_ms)
         self.proposing.send(now_ms, lets_data_wait=self._replica.is_making_room)
         self._read_server.ask(now_ms)
 
@@ -155,6 +171,7 @@ class Frontend:
         if self._applier.is_vacated:
             return
         self._read_server.answer_ready(now_ms)
+        self._has_claimed = self._claims.propose(self._applier.store, now_ms)
         self._intake.broadcast_changes(self._applier.store)
         self._listener.flush()
 
@@ -181,6 +198,8 @@ class Frontend:
 
     def tick(self, before: int, ticks: int, now_ms: float) -> None:
         """Forget clients that are gone; the count of ticks has grown from `before` to `ticks`."""
+        if before // _CLAIM_TICKS != ticks // _CLAIM_TICKS:
+            self._claims.expire(now_ms)
         if before == 0 or before // _EXPIRE_TICKS != ticks // _EXPIRE_TICKS:
             self._writes.expire(now_ms)
             self._streams.expire_silent(now_ms)

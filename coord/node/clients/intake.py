@@ -10,6 +10,7 @@ from coord.errors import ErrorCode, ProtocolError
 from coord.node.clients.guard import Guard
 from coord.node.clients.outbox import Outbox
 from coord.node.clients.streams import Streams
+from coord.node.clients.waiting_claims import WaitingClaims
 from coord.node.clients.writes import Writes
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.reads import Reads, WaitingRead
@@ -21,6 +22,8 @@ from coord.protocol.codec import client_frames, node_frames
 from coord.protocol.frames import (
     PROTOCOL_VERSION,
     AnswerCredit,
+    ClaimFrame,
+    ClientFrame,
     Hello,
     HelloReply,
     LogIn,
@@ -63,7 +66,9 @@ class Intake:
         report: Report,
         guard: Guard,
         time: ClusterTime | None = None,
+        claims: WaitingClaims | None = None,
     ) -> None:
+        self._claims = claims
         self._settings = settings
         self._clients = clients
         self._outbox = outbox
@@ -154,25 +159,30 @@ class Intake:
                     self._take_write(route, client_frames.encode(sanitized), sanitized, now_ms)
             elif type(frame) is ReadFrame:
                 self._take_read(route, frame.request, frame.serializable, frame.ops, now_ms)
-            elif type(frame) is WatchCredit:
-                self._streams.mark_active(route, now_ms)
-                self._streams.credit(route, frame.consumed_bytes)
-                self._streams.send_progress_of(route, frame.progress_of, store)
-            elif type(frame) is AnswerCredit:
-                self._outbox.credit(route, frame.taken_bytes)
-            elif type(frame) is WatchCreate:
-                self._streams.create(route, frame, store, now_ms)
-            elif type(frame) is WatchCancel:
-                self._streams.cancel(route, frame.watch)
-            elif type(frame) is LogIn:
-                challenge = self._guard.challenge(route, frame, self._time.reckon_ms(now_ms))
-                self._outbox.send(route, node_frames.encode(challenge))
-            elif type(frame) is LogInProof:
-                self._log_in(route, frame, now_ms)
+            elif type(frame) is ClaimFrame and self._claims is not None:
+                self._claims.take(route, frame, store, self.leader, now_ms)
             else:
-                assert type(frame) is Hello
-                self._streams.mark_active(route, now_ms)
-                self._greet(route, frame, store)
+                self._handle_rare(route, frame, store, now_ms)
+
+    def _handle_rare(self, route: bytes, frame: ClientFrame, store: Store, now_ms: float) -> None:
+        if type(frame) is WatchCredit:
+            self._streams.mark_active(route, now_ms)
+            self._streams.credit(route, frame.consumed_bytes)
+            self._streams.send_progress_of(route, frame.progress_of, store)
+        elif type(frame) is AnswerCredit:
+            self._outbox.credit(route, frame.taken_bytes)
+        elif type(frame) is WatchCreate:
+            self._streams.create(route, frame, store, now_ms)
+        elif type(frame) is WatchCancel:
+            self._streams.cancel(route, frame.watch)
+        elif type(frame) is LogIn:
+            challenge = self._guard.challenge(route, frame, self._time.reckon_ms(now_ms))
+            self._outbox.send(route, node_frames.encode(challenge))
+        elif type(frame) is LogInProof:
+            self._log_in(route, frame, now_ms)
+        elif type(frame) is Hello:
+            self._streams.mark_active(route, now_ms)
+            self._greet(route, frame, store)
 
     def _take_write(self, route: bytes, payload: bytes, frame: WriteFrame, now_ms: float) -> None:
         if frame.writer == INTERNAL_WRITER:
@@ -250,6 +260,7 @@ class Intake:
             wants_log_in=self._guard.wants_log_in(route),
             user=self._guard.identity(route).name,
             incarnation=self._settings.cluster,
+            holds_claims=self._claims is not None,
         )
         return node_frames.encode(reply)
 

@@ -124,7 +124,8 @@ class Streams:
             detail = "the range end must be after the key"
             self._refuse(route, wish.watch, ErrorCode.INVALID_OPTION, detail)
             return
-        spec = WatchSpec(wish.key, wish.range_end, wish.prev_kv, wish.no_put, wish.no_delete)
+        filters = (wish.no_put, wish.no_delete, wish.subfolder)
+        spec = WatchSpec(wish.key, wish.range_end, wish.prev_kv, *filters)
         start = wish.start_revision or store.revision + 1
         stream.watches[wish.watch] = _Watch(spec, wish.progress, Position(start))
         self._send(route, WatchCreated(wish.watch, store.revision))

@@ -74,7 +74,8 @@ def _gather(
             return Part(events, revision, Position(revision, place), True, looked_at)
         looked_at += 1
         event = store.event(revision, place)
-        if spec.no_put if event.kind is EventKind.PUT else spec.no_delete:
+        is_unwanted = spec.no_put if event.kind is EventKind.PUT else spec.no_delete
+        if is_unwanted or (spec.subfolder and not spec.passes(event.kv.key)):
             continue
         events.append(event if spec.prev_kv else strip_prev_kv(event))
         size_bytes += events_bytes(events[-1:])

@@ -142,6 +142,8 @@ class Writes:
         """Number of frames of own clients that were refused or timed out."""
         self.on_applied: Callable[[WriteFrame, tuple[Reply, ...]], None] | None = None
         """While it is set, it gets every applied frame with its replies."""
+        self.on_ended: Callable[[int, int], None] = lambda writer, first_seq: None
+        """Hears of every frame that is applied, and of every own one that is rejected."""
 
     @property
     def waiting(self) -> int:
@@ -226,6 +228,7 @@ class Writes:
         """Take the replies to an applied frame."""
         if self.on_applied is not None:
             self.on_applied(frame, replies)
+        self.on_ended(frame.writer, frame.first_seq)
         self.reply(frame, replies, leader)
 
     def reply(self, frame: WriteFrame, replies: tuple[Reply, ...], leader: int) -> None:
@@ -269,6 +272,7 @@ class Writes:
     def _send_rejection(self, rejected: WriteRejected) -> None:
         waiter = self._waiters.pop((rejected.writer, rejected.first_seq), None)
         if waiter is not None:
+            self.on_ended(rejected.writer, rejected.first_seq)
             self.failed += 1
             self._outbox.refuse(waiter.route, node_frames.encode(rejected), rejected.code)
 

@@ -37,7 +37,8 @@ class CountingClient(LocalClient):
             key, options.get("range_end"), options.get("prefix", False), False
         )
         first, no_delete = options.get("start_revision", 0), options.get("no_delete", False)
-        return _CountedWatch(self, start, end, first, no_delete)
+        subfolder = ops.text_bytes(options.get("subfolder", b""))
+        return _CountedWatch(self, start, end, first, no_delete, subfolder)
 
     def _write(self, op: WriteOp, kind: type[R]) -> R:
         self.requests += 1
@@ -50,9 +51,15 @@ class CountingClient(LocalClient):
 
 class _CountedWatch(LocalWatch):
     def __init__(
-        self, client: CountingClient, key: bytes, end: bytes, start_revision: int, no_delete: bool
+        self,
+        client: CountingClient,
+        key: bytes,
+        end: bytes,
+        start_revision: int,
+        no_delete: bool,
+        subfolder: bytes,
     ) -> None:
-        super().__init__(client.cluster, key, end, start_revision, no_delete)
+        super().__init__(client.cluster, key, end, start_revision, no_delete, subfolder)
         self._client = client
 
     async def __anext__(self) -> WatchBatch:
