@@ -1,6 +1,7 @@
 """Released methods and attributes that need more than a new name. `renamed` attaches them."""
 
 from collections.abc import Callable
+from importlib import import_module
 from sys import maxsize
 from typing import Any
 
@@ -25,9 +26,20 @@ def freed(self: Any, held: object) -> Any:
     return self.release_ops([held])
 
 
-def freed_in_queue(self: Any, queue: str, claim: object) -> Any:
-    """Return the operations of a Fetcher that offer the slot of one claim again."""
-    return self._sources[queue].offers.settling(claim, self._offered())
+def fetched(self: Any, source: Any, jobs: object) -> None:
+    """Pass the jobs that a QueueFetcher has claimed to a WorkerSession."""
+    self.on_fetched(source.queue, jobs)
+
+
+def wanted(self: Any) -> list[object]:
+    """Return what a WorkerSession wants its committer to claim: nothing, as it claims by itself."""
+    return []
+
+
+@property  # type: ignore[misc]
+def slots(self: Any) -> Any:
+    """The free slots that a Site knows: none, as it hands no jobs over."""
+    return import_module("coord.workers.retired.free_slots").FreeSlots(self.places)
 
 
 def let_go(self: Any, claim: object) -> None:

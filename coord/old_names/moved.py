@@ -465,7 +465,7 @@ MOVED = {
         "coord.workers.worker.child_pool Crew=ChildPool Foreman=PoolOwner"
     ),
     "coord.workers.running.crew_settings": "coord.workers.worker.settings",
-    "coord.workers.running.drawing": "coord.workers.worker.fetcher Drawing=Fetcher",
+    "coord.workers.running.drawing": "coord.workers.retired.fetcher Drawing=Fetcher",
     "coord.workers.running.echo": "coord.process.echo",
     "coord.workers.running.errors": "coord.workers.errors",
     "coord.workers.running.exception_text": "coord.workers.child.exception_text",
@@ -485,7 +485,7 @@ MOVED = {
     "coord.workers.running.memory": "coord.workers.child.process",
     "coord.workers.running.misfits": "coord.workers.worker.unrunnable_jobs Misfits=UnrunnableJobs",
     "coord.workers.running.notice": "coord.workers.worker.shutdown Notice=Shutdown",
-    "coord.workers.running.offers": "coord.workers.worker.fetcher",
+    "coord.workers.running.offers": "coord.workers.retired.fetcher",
     "coord.workers.running.pace": "coord.workers.worker.child_pool",
     "coord.workers.running.process_state": "coord.workers.child.process",
     "coord.workers.running.processors": "coord.workers.worker.settings",
@@ -498,13 +498,13 @@ MOVED = {
     "coord.workers.running.settling": (
         "coord.workers.worker.committer Settled=coord.workers.worker.held_job:Settled"
     ),
-    "coord.workers.running.shares": "coord.workers.worker.fetcher",
+    "coord.workers.running.shares": "coord.workers.retired.fetcher",
     "coord.workers.running.shift": "coord.workers.worker.session Shift=WorkerSession",
     "coord.workers.running.signals": (
         "coord.workers.worker.shutdown give_notice_on_signals=shut_down_on_signals"
     ),
     "coord.workers.running.source": (
-        "coord.workers.worker.fetcher Source=QueueFetcher Drawn=Fetched"
+        "coord.workers.retired.fetcher Source=QueueFetcher Drawn=Fetched"
     ),
     "coord.workers.running.tally": "coord.workers.worker.telemetry",
     "coord.workers.running.verdict": "coord.workers.worker.held_job",
@@ -536,10 +536,10 @@ MOVED = {
     "coord.workers.steps.due": "coord.workers.jobs.transitions",
     "coord.workers.steps.enqueue": "coord.workers.jobs.transitions",
     "coord.workers.steps.hand": (
-        "coord.workers.jobs.transitions hand=assign handed=coord.workers.worker.offers:handed "
-        "note_of=coord.workers.worker.offers:assignment_key "
-        "slot_key=coord.workers.worker.offers:slot_key "
-        "NUMBER_BYTES=coord.workers.worker.offers:NUMBER_BYTES"
+        "coord.workers.jobs.transitions hand=assign handed=coord.workers.retired.offers:handed "
+        "note_of=coord.workers.retired.offers:assignment_key "
+        "slot_key=coord.workers.retired.offers:slot_key "
+        "NUMBER_BYTES=coord.workers.retired.offers:NUMBER_BYTES"
     ),
     "coord.workers.steps.held": "coord.workers.jobs.transitions",
     "coord.workers.steps.leave": "coord.workers.jobs.transitions",
@@ -657,8 +657,10 @@ MOVED = {
     "coord.workers.worker.cancels": "coord.workers.worker.job_requests",
     "coord.workers.worker.echo": "coord.process.echo",
     "coord.workers.worker.gathering": "coord.workers.worker.pending_batches",
+    "coord.workers.worker.fetcher": "coord.workers.retired.fetcher",
     "coord.workers.worker.joining": "coord.client.tasks",
     "coord.workers.worker.log_feeds": "coord.workers.worker.job_requests",
+    "coord.workers.worker.offers": "coord.workers.retired.offers",
     "coord.workers.worker.processors": "coord.workers.worker.settings",
     "coord.workers.worker.reload": "coord.cli.jobs.reload",
     "coord.workers.worker.spawning": "coord.workers.worker.spawns",

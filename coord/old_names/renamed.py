@@ -108,7 +108,7 @@ RENAMED: dict[str, str] = {
         "CHUNK_JOBS=coord.workers.jobs.purge:CHUNK_JOBS REASON=coord.workers.jobs.purge:REASON "
         "purge=coord.workers.jobs.purge:purge drop=coord.workers.jobs.purge:drop"
     ),
-    "coord.workers.jobs.free_slots": "FreeSlots.looks=reads",
+    "coord.workers.retired.free_slots": "FreeSlots.looks=reads",
     "coord.workers.jobs.job": (
         "headline=coord.workers.jobs.tracebacks:headline "
         "BadArguments=coord.workers.jobs.bad_arguments:BadArguments "
@@ -122,13 +122,18 @@ RENAMED: dict[str, str] = {
     ),
     "coord.workers.jobs.lookup": "standing=status_from_key",
     "coord.workers.jobs.site": (
-        "KNOWN_MAX=coord.workers.jobs.free_slots:KNOWN_MAX "
-        "QUEUES_MAX=coord.workers.jobs.free_slots:QUEUES_MAX "
-        "RELEASES_MAX=coord.workers.jobs.free_slots:RELEASES_MAX "
-        "FreeSlots=coord.workers.jobs.free_slots:FreeSlots"
+        "KNOWN_MAX=coord.workers.retired.free_slots:KNOWN_MAX "
+        "QUEUES_MAX=coord.workers.retired.free_slots:QUEUES_MAX "
+        "RELEASES_MAX=coord.workers.retired.free_slots:RELEASES_MAX "
+        "FreeSlots=coord.workers.retired.free_slots:FreeSlots Site.slots=@slots"
     ),
     "coord.workers.jobs.states": "Step=Transition STEPS=TRANSITIONS",
-    "coord.workers.jobs.transitions": "tell=announce_left tell_no_more=retract_left",
+    "coord.workers.jobs.transitions": (
+        "tell=announce_left tell_no_more=retract_left Slot=coord.workers.retired.free_slots:Slot "
+        "HANDED_BYTES_MAX=coord.workers.retired.free_slots:HANDED_BYTES_MAX "
+        "assign=coord.workers.retired.free_slots:assign "
+        "slot_of=coord.workers.retired.free_slots:slot_of"
+    ),
     "coord.workers.jobs.waits": "LOOK_ENDINGS=READ_ENDINGS LOOK_JOBS=READ_JOBS",
     "coord.workers.limits.chore": "Attention=WorkQueue",
     "coord.workers.limits.store": "Standing=LimitStatus",
@@ -166,17 +171,17 @@ RENAMED: dict[str, str] = {
         "settled=coord.workers.worker.settlement:settlement_result Committer.look=flush_soon "
         "Committer.quiet=wait_idle UNDER_WAY_MAX=IN_FLIGHT_MAX"
     ),
-    "coord.workers.worker.fetcher": (
-        "OFFERS_MAX=coord.workers.worker.offers:OFFERS_MAX "
-        "TAKE_BACK_S=coord.workers.worker.offers:TAKE_BACK_S "
-        "Take=coord.workers.worker.offers:Take Offers=coord.workers.worker.offers:Offers "
-        "QueueFetcher.let_go=@let_go Fetcher.let_go=@let_go_in_queue Fetcher.freed=@freed_in_queue "
+    "coord.workers.retired.fetcher": (
+        "OFFERS_MAX=coord.workers.retired.offers:OFFERS_MAX "
+        "TAKE_BACK_S=coord.workers.retired.offers:TAKE_BACK_S "
+        "Take=coord.workers.retired.offers:Take Offers=coord.workers.retired.offers:Offers "
+        "QueueFetcher.let_go=@let_go Fetcher.let_go=@let_go_in_queue "
         "Fetcher.look_for_left=recheck_left Fetcher.look_for_room=on_capacity "
         "Fetcher.look=update_waits"
     ),
     "coord.workers.worker.held_job": "Retry=RetryLater Snooze=SnoozeUntil bury=dead_letter",
     "coord.workers.worker.job_requests": "Cancels=CancelRequests CancelRequests.follow=@follow",
-    "coord.workers.worker.offers": (
+    "coord.workers.retired.offers": (
         "Offers.let_go=@let_go note_of=assignment_key Offers.standing=is_published"
     ),
     "coord.workers.worker.registration": (
@@ -187,9 +192,9 @@ RENAMED: dict[str, str] = {
         "WorkerSession.started=on_started WorkerSession.reported=on_progress "
         "WorkerSession.asked=on_flow_message WorkerSession.said=on_log "
         "WorkerSession.ended=@ended WorkerSession.returned=on_returned "
-        "WorkerSession.room=on_capacity WorkerSession.fetched=on_fetched "
+        "WorkerSession.room=on_capacity WorkerSession.fetched=@fetched "
         "WorkerSession.freed=@freed WorkerSession.settled=@settled "
-        "WorkerSession.wanted=plan_claims WorkerSession.tell_stacks=publish_stacks "
+        "WorkerSession.wanted=@wanted WorkerSession.tell_stacks=publish_stacks "
         "all_chores=coord.workers.worker.elections:all_chores "
         "LOOK_S=coord.workers.worker.dispatcher:SWEEP_S "
         "KEEP_S=coord.workers.worker.dispatcher:BACKLOG_WAIT_S"

@@ -187,5 +187,3 @@ async def test_two_workers_share_a_queue_and_each_job_ends_once(app: str) -> Non
             assert {ending.attempt for ending in endings} == {1}
         await ended(store, Job("double", {"number": 1}))
         assert first.tally.done + second.tally.done == 151
-        idle = await store.client.get("coord/queue/default/idle/", prefix=True)
-        assert idle.count <= 2

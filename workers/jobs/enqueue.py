@@ -47,10 +47,10 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
 from coord.workers.jobs.quota_guard import RoomWait
-from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import DueKind, Move, assign, due_delete, queue_limit
+from coord.workers.jobs.transitions import DueKind, Move, due_delete, queue_limit
 from coord.workers.jobs.transitions import enqueue as enqueue_step
 from coord.workers.jobs.wakeup import act, resuming
 
@@ -127,41 +127,10 @@ async def _try_admitting(site: Site, new: NewJob, move: Move) -> TxnReply | None
 
 
 async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
-    """Enqueue a job, assigned to an idle worker if one is known, or read why that failed.
-
-    If jobs like this one can be handed over, the same transaction also reads which workers are
-    idle, and which functions they know.
-    """
-    if new.origin is not None:  # an assignment would give it a new id
+    """Enqueue a job, or read why that failed."""
+    if new.origin is not None:
         return await site.client.txn(move.compare, move.ops, obstacles(site, new))
-    txn, news = site.quotas.txn, (new,)
-    at, slots = site.places.queue(new.queue), site.slots
-    slot_reads = slots.reads(new.queue)
-    slot = slots.take(new.queue, new.job)
-    handing = assign(at, slot, move) if slot is not None else None
-    if slot is None:
-        reply = await txn(news, move.compare, (*move.ops, *slot_reads), obstacles(site, new))
-        answers = reply.replies[-len(slot_reads) :] if reply.succeeded else ()
-    elif handing is None:
-        slots.used(new.queue, slot)
-        return await txn(news, move.compare, move.ops, obstacles(site, new))
-    else:
-        usual = move.nested(*obstacles(site, new))
-        steps, handed = (*handing.ops, *slot_reads[1:]), None
-        with if_permitted():
-            handed = await txn(news, handing.compare, steps, (usual, *slot_reads))
-        if handed is None:  # this user may not write all keys of a worker's lease
-            slots.forget()
-            return await txn(news, move.compare, move.ops, obstacles(site, new))
-        if handed.succeeded:
-            slots.used(new.queue, slot)
-            slots.learn_functions(handed.replies[len(handing.ops) :])
-            return handed
-        inner, answers = handed.replies[0], handed.replies[1:]
-        assert isinstance(inner, TxnReply)
-        reply = inner
-    slots.learn(new.queue, answers)
-    return reply
+    return await site.quotas.txn((new,), move.compare, move.ops, obstacles(site, new))
 
 
 def enqueuing(site: Site, new: NewJob) -> Move:

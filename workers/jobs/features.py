@@ -32,6 +32,7 @@ class Feature(Enum):
     PAGED_RESULTS = "paged-results"  #: a job of a pipeline returns a list larger than one value
     # Since 0.5.0.
     LIMIT_COSTS = "limit-costs"  #: jobs have costs in limits, and limits have pauses
+    WAITING_CLAIMS = "waiting-claims"  #: a steward says when it waits for a worker with room
     REPAIRS = "repairs"  #: pipelines keep going, skip and time out; schedules owe due times
     PUSHES = "pushes"  #: schedules have titles and gaps, expire, and run at a role's request
 

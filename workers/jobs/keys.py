@@ -12,9 +12,9 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     queue/Q/shut/WHY           the queue is closed while such a key exists: pause, gate-NAME
     queue/Q/pauser             the user who paused it
     queue/Q/limit              name of the limit that all jobs of the queue are under
-    queue/Q/idle/              the line of idle workers
-    queue/Q/free/WORKER/SLOT   a free slot of an idle worker, under its lease
-    queue/Q/handed/WORKER/ITEM a note that a job was handed over, until the job has a verdict
+    queue/Q/wanted             the steward admits no job until a worker has room
+    queue/Q/idle               written by a worker that has room then, under its lease
+    queue/Q/idle/, free/, handed/   how workers of 0.4.0 wait for jobs, under their leases
     queue/Q/wanted/KIND        what a worker needs to run this kind of left jobs   value: Wanted
     queue/Q/left/KIND/jobs/ITEM   entry of a left job, which is parked
     queue/Q/left/KIND/taken/WORKER/ITEM   the same entry, claimed by a worker that can run the job
@@ -121,12 +121,16 @@ class QueueKeys:
     """The user who paused it."""
     limit: bytes = _under("limit")
     """The limit that all jobs of the queue are under."""
+    stalled: bytes = _under("wanted")
+    """The steward's question whether a worker has room for the jobs under limits."""
+    room: bytes = _under("idle")
+    """A worker's answer. It lies between `held` and `idle`, where stewards of 0.4.0 watch too."""
     idle: bytes = _under("idle/")
-    """The line of idle workers."""
+    """The line of idle workers of 0.4.0."""
     free: bytes = _under("free/")
-    """Free slots of idle workers: free/WORKER/SLOT."""
+    """Free slots of idle workers of 0.4.0: free/WORKER/SLOT."""
     handed: bytes = _under("handed/")
-    """Notes about jobs handed over to workers: handed/WORKER/ITEM."""
+    """Notes about jobs handed over to them: handed/WORKER/ITEM."""
     wanted: bytes = _under("wanted/")
     """What a worker needs to run left jobs, by kind."""
     left_jobs: bytes = _under("left/")

@@ -5,11 +5,13 @@ is stored: a queue exists by its keys, whoever has written them.
 """
 
 from collections.abc import AsyncGenerator, Iterable, Sequence
+from itertools import chain
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name, is_name
 
@@ -98,12 +100,25 @@ async def queues_with_jobs(
     client: KeyStore, places: KeyLayout, entries: Iterable[str], revision: int = 0
 ) -> list[str]:
     """Return the queues of some names and patterns that have ready, held or parked jobs."""
-    found: dict[str, None] = {}
-    for entry in entries:
-        low = prefix_of(places, entry)
-        keys = first_keys(client, places, low, ops.prefix_end(low), UNDER_WAY, revision)
-        found |= {queue: None async for queue, _ in keys}
-    return list(found)
+    return await queues_with(client, places, entries, UNDER_WAY, revision)
+
+
+async def queues_with(
+    client: KeyStore,
+    places: KeyLayout,
+    entries: Iterable[str],
+    parts: Sequence[bytes],
+    revision: int = 0,
+) -> list[str]:
+    """Return the queues of some names and patterns that have keys in some parts."""
+
+    async def search(entry: str) -> list[str]:
+        prefix = prefix_of(places, entry)
+        low = prefix if is_pattern(entry) else prefix + min(parts)
+        keys = first_keys(client, places, low, ops.prefix_end(prefix), parts, revision)
+        return [queue async for queue, _ in keys]
+
+    return list(dict.fromkeys(chain.from_iterable(await with_each(list(entries), search))))
 
 
 def _next_start(places: KeyLayout, key: bytes, parts: Sequence[bytes], found: str | None) -> bytes:

@@ -1,4 +1,4 @@
-"""What all parts of the job store share: client, keys, clock, leases and known free slots."""
+"""What all parts of the job store share: client, keys, clock and leases."""
 
 from attrs import field, frozen
 
@@ -7,7 +7,6 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.direct_admission import KnownLimits
 from coord.workers.jobs.features import Features
-from coord.workers.jobs.free_slots import FreeSlots
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.quota_guard import QuotaGuard
 
@@ -22,14 +21,9 @@ class Site:
     places: KeyLayout
     timer: Timer
     leases: ExpiryLeases
-    slots: FreeSlots = field(init=False)
     features: Features = field(init=False)
     quotas: QuotaGuard = field(init=False)
     limits: KnownLimits = field(init=False)
-
-    @slots.default
-    def _no_slots(self) -> FreeSlots:
-        return FreeSlots(self.places)
 
     @features.default
     def _no_features(self) -> Features:

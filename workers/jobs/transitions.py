@@ -175,9 +175,6 @@ def _key(places: KeyLayout, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
     return places.due_at(unix_ms) + kind.value.encode() + b"/" + job
 
 
-HANDED_BYTES_MAX = 64 * 1024  # the note contains the job again; larger jobs are claimed as usual
-
-
 def enqueue(places: KeyLayout, queue: str, priority: int, job: Job, now_unix_ms: int) -> Move:
     """Return the transaction that enqueues a job.
 
@@ -233,88 +230,6 @@ def _unlimited(at: QueueKeys) -> Compare:
 def queue_limit(queue: str) -> str:
     """Return the name of the limit for a queue as a whole, whether it exists or not."""
     return f"queue.{queue}"
-
-
-# Assigning a new job to an idle worker in the transaction that enqueues it.
-#
-# An idle worker publishes one key per free slot, under its lease. The program that enqueues a job
-# deletes one of them and creates the job's key as if that worker had claimed it. A note informs the
-# worker, and exists until the job has a verdict. This is only done if no other job is overtaken: no
-# job is ready in the queue, and the queue is open. In all other respects, the job is like one that
-# was enqueued and claimed at once.
-@frozen
-class Slot:
-    """A free slot that a worker has published.
-
-    Attributes:
-        worker: the name of the worker.
-        number: the number of the slot.
-        lease: the lease of the worker.
-        functions: hash of the job functions it knows; "" if it does not publish them.
-    """
-
-    worker: str
-    number: bytes
-    lease: int
-    functions: str = ""
-
-
-def slot_of(at: QueueKeys, kv: KeyValue) -> Slot:
-    """Return the slot that a key under `at.free` stands for."""
-    worker, _, number = kv.key.removeprefix(at.free).rpartition(b"/")
-    functions = kv.value.decode(errors="replace")
-    return Slot(worker.decode(errors="replace"), number, kv.lease, functions)
-
-
-def assign(at: QueueKeys, slot: Slot, move: Move) -> Move | None:
-    """Return the move that enqueues a job and assigns it to a slot.
-
-    If a worker is idle, the job can be assigned to it in the same transaction; no claim is needed.
-
-    It fails when `move` would fail, and if the slot is taken, a job is ready, or the queue is
-    closed.
-
-    Args:
-        at: the keys of the queue.
-        slot: the slot.
-        move: the move that enqueues the job, from `enqueue`.
-
-    Returns:
-        None if the job waits for a time or a limit first, or is too large.
-    """
-    put, *others = move.ops
-    assert isinstance(put, Put)
-    if not put.key.startswith(at.ready) or len(put.value) > HANDED_BYTES_MAX:
-        return None
-    digit = put.key.removeprefix(at.ready)
-    free = at.free_of(slot.worker) + slot.number
-    claimed = ops.put(
-        at.held_by(slot.worker) + digit,
-        put.value,
-        lease=slot.lease,
-        sequence=True,
-        claimed_from=put.key,
-    )
-    note = at.handed_to(slot.worker) + digit
-    value = slot.number + put.value
-    return Move(
-        (
-            *move.compare,
-            ops.leased(free, "==", slot.lease),
-            *_nothing_before(at),
-        ),
-        (
-            claimed,
-            *others,
-            ops.delete(free),
-            ops.put(note, value, lease=slot.lease, same_sequence=True),
-        ),
-    )
-
-
-@lru_cache(maxsize=1024)
-def _nothing_before(at: QueueKeys) -> tuple[Compare, Compare]:
-    return ops.missing(at.ready, prefix=True), ops.missing(at.shut, prefix=True)
 
 
 def into_line(

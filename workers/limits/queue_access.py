@@ -64,10 +64,9 @@ class QueueAccess:
         return closed
 
     def stall(self, queue: str, revision: int) -> None:
-        """Withhold the jobs of a queue until a worker claims or waits there, after a revision."""
-        at = self._term.places.queue(queue)
+        """Withhold the jobs of a queue until a worker claims or has room, after a revision."""
         if queue not in self._stalled:
-            asking = self._first_event(at.held, ops.prefix_end(at.idle), revision, no_delete=True)
+            asking = self._ask_for_room(queue, revision)
             self._stalled[queue] = self._noting(queue, asyncio.create_task(asking))
             self._backlog.set_access(queue, 0)
 
@@ -97,6 +96,13 @@ class QueueAccess:
         if not watching.cancelled():
             self._changed[queue] = None
             self._wake()
+
+    async def _ask_for_room(self, queue: str, revision: int) -> None:
+        """A waiting claim leaves no key, so workers have to be asked."""
+        client, at = self._term.client, self._term.places.queue(queue)
+        await client.txn([self._term.guard()], [ops.put(at.stalled)])
+        await self._first_event(at.held, ops.prefix_end(at.idle), revision, no_delete=True)
+        await client.txn([self._term.guard()], [ops.delete(at.stalled), ops.delete(at.room)])
 
     async def _first_event(
         self, start: bytes, end: bytes, revision: int, *, no_delete: bool = False

@@ -2,7 +2,7 @@
 
 worker, settings        the process, which starts a new session when one is lost
 session                 joins the parts below, which a job passes in this order
-fetcher, offers         claim jobs, or have them assigned while idle
+claimer, announcements  claim jobs, and hear of those that need a claim of their own
 gatherer                collects the jobs of batch functions
 dispatcher, child_pool  run claimed jobs in child processes
 launcher                starts those processes, or has them forked (`forked_transport`)

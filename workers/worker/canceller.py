@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.durable import AT_ONCE, STOPPED, UNDO, decode_act, mark_of
 from coord.workers.worker.child_pool import ChildPool
-from coord.workers.worker.fetcher import Fetched
+from coord.workers.worker.claimer import Fetched
 from coord.workers.worker.held_job import (
     HeldJob,
 )

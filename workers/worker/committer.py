@@ -1,4 +1,4 @@
-"""Writes verdicts on jobs to the store, and claims new jobs in the same transactions.
+"""Writes verdicts on jobs to the store.
 
 Whatever comes up while transactions are under way is sent with the next one. A busy worker thus
 needs one round trip for many jobs, and an idle one sends at once. Each verdict in a transaction has
@@ -39,7 +39,6 @@ from coord.workers.jobs.transitions import (
 )
 from coord.workers.limits.handover import Freed, Handover, Passing
 from coord.workers.pipelines.result_pages import discarding, drafting
-from coord.workers.worker.fetcher import Fetched, QueueFetcher
 from coord.workers.worker.held_job import (
     End,
     HeldJob,
@@ -76,19 +75,7 @@ log = structlog.get_logger("workers")
 
 
 class CommitterOwner(Protocol):
-    """Decides the verdicts and receives the claimed jobs."""
-
-    def plan_claims(self) -> list[tuple[QueueFetcher, int]]:
-        """Return how many jobs to claim from each queue; called before each transaction."""
-        ...
-
-    def plan_claims_including(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
-        """Do the same for queues that were found empty, but are about to get jobs."""
-        ...
-
-    def on_fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
-        """Receive the claimed jobs."""
-        ...
+    """Decides the verdicts."""
 
     def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
         """Return operations to add to the transaction of verdicts; their replies are ignored."""
@@ -114,13 +101,12 @@ class _Entry:
 @define(eq=False)
 class _Batch:
     entries: list[_Entry]
-    claims: list[tuple[QueueFetcher, int]]
     refusals: int
     """The number of earlier refusals when it was sent."""
 
 
 class Committer:
-    """Sends verdicts and claims in tasks of the group given to `open`, and ends with that group."""
+    """Sends verdicts in tasks of the group given to `open`, and ends with that group."""
 
     def __init__(
         self,
@@ -145,17 +131,12 @@ class Committer:
         self._leases = ExpiryLeases(client, timer)
         self._entries: list[_Entry] = []
         self._under_way = 0
-        self._behind = 0
-        """How many of those under way are only the claims of the one before."""
-        self._doubtful: list[QueueFetcher] = []
         self._paused = False
         self._scheduled = False
         self._group: asyncio.TaskGroup | None = None
         self._quiet = asyncio.Event()
         self._quiet.set()
         self._refusals = 0
-        self._narrow = False
-        """Whether to send little at a time, as the reply to a large transaction was too large."""
 
     def open(self, group: asyncio.TaskGroup) -> None:
         """Start. Everything is sent by tasks of this group, which fails with SessionLost."""
@@ -178,7 +159,7 @@ class Committer:
         self.flush_soon()
 
     def flush_soon(self) -> None:
-        """Check at the end of this loop iteration whether there is anything to send or to claim."""
+        """Check at the end of this loop iteration whether there is anything to send."""
         if not self._scheduled and self._group is not None:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._send_due)
@@ -191,21 +172,16 @@ class Committer:
         self._scheduled = False
         if self._group is None:
             return
-        # The look-up would also find the jobs of claims that are not answered yet.
-        if self._doubtful and not self._under_way and not self._paused:
-            self._spawn(self._recover)
-        while self._can_send_more():
-            batch = self._next_batch()
-            if batch is None:
-                break
-            self._spawn(partial(self._send, batch))
+        while self._entries and self._can_send_more():
+            count = 1 if self._entries[0].alone else SETTLEMENTS_MAX
+            self._spawn(partial(self._send, _Batch(self._entries[:count], self._refusals)))
+            del self._entries[:count]
         if not self._entries and not self._under_way:
             self._quiet.set()
 
     def _can_send_more(self) -> bool:
         most = FULL_IN_FLIGHT_MAX if len(self._entries) >= SETTLEMENTS_MAX else IN_FLIGHT_MAX
-        is_free = self._group is not None and self._under_way - self._behind < most
-        return is_free and not (self._doubtful or self._paused)
+        return self._group is not None and self._under_way < most and not self._paused
 
     def _spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         assert self._group is not None
@@ -221,28 +197,13 @@ class Committer:
             self._under_way -= 1
             self.flush_soon()
 
-    def _next_batch(self) -> _Batch | None:
-        alone = bool(self._entries) and self._entries[0].alone
-        count = 1 if alone else SETTLEMENTS_MAX
-        entries = self._entries[:count]
-        claims = [] if alone or (self._narrow and entries) else self._owner.plan_claims()
-        if self._narrow:
-            del claims[1:]
-        if not entries and not claims:
-            return None
-        del self._entries[:count]
-        for source, limit in claims:
-            source.under_way += limit
-        return _Batch(entries, claims, self._refusals)
-
     async def _send(self, batch: _Batch) -> None:
         try:
             await self._commit(batch)
         except MaybeDone as error:
-            log.warning("answer lost; looking up the claims", worker=self._worker, error=str(error))
-            self._doubtful += [source for source, _ in batch.claims]
-            for source, _ in batch.claims:
-                source.doubt()
+            log.warning(
+                "answer lost; sending the outcomes again", worker=self._worker, error=str(error)
+            )
             self._entries[:0] = batch.entries
         except Unavailable as error:
             self._entries[:0] = batch.entries
@@ -250,9 +211,6 @@ class Committer:
             self._pause(error)
         except CoordError as error:
             self._refused(batch, error)
-        finally:
-            for source, limit in batch.claims:
-                source.under_way -= limit
 
     async def _commit(self, batch: _Batch) -> None:
         now_unix_ms = self._timer.now_unix_ms()
@@ -280,26 +238,20 @@ class Committer:
                     await self._client.txn(step.compare, ahead)
             steps.append(step)
         passing = await self._passing(batch, singles, steps, size)
-        if passing.steps:
-            self._claim_behind(batch, passing.queues)
         # The order matters: the replies are read below in this order. Those to the later operations
         # are not needed.
         steps += [op for op, _ in bulks]
-        steps += [source.claiming(limit) for source, limit in batch.claims]
         steps += self._owner.release_ops([entry.held for entry in batch.entries])
         steps += announce_left(self._places, _left(singles))
         reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
-        has_admitted = passing.answered(reply.replies)
+        passing.answered(reply.replies)
         replies = iter(reply.replies)
         results = list(filter(None, map(self._on_reply, singles, replies)))
         for op, some in bulks:
             results += self._on_rows(some, moved(op, next(replies)))
         if results:
             self._owner.on_settled(results)
-        hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in singles)
-        for source, limit in batch.claims:
-            self._owner.on_fetched(source, source.claimed(next(replies), limit, hides=hides))
 
     async def _bulk_steps(self, entries: list[_Entry]) -> list[tuple[Bulk, dict[_Entry, bytes]]]:
         """Return steps that each end many jobs, with the verdicts and records of their rows."""
@@ -370,27 +322,6 @@ class Committer:
         except CoordError as error:
             log.warning("unused pages may stay until the worker stops", job=held.id, why=str(error))
 
-    def _claim_behind(self, batch: _Batch, queues: Collection[str]) -> None:
-        """Send the claims of a batch that admits jobs right behind it, without awaiting its reply.
-
-        A transaction cannot claim what it has written itself.
-        """
-        if self._group is None or self._narrow:
-            return
-        more = self._owner.plan_claims_including(queues)
-        for source, limit in more:
-            source.under_way += limit
-        if claims := [*batch.claims, *more]:
-            batch.claims = []
-            self._behind += 1
-            self._spawn(partial(self._send_behind, _Batch([], claims, self._refusals)))
-
-    async def _send_behind(self, batch: _Batch) -> None:
-        try:
-            await self._send(batch)
-        finally:
-            self._behind -= 1
-
     async def _passing(
         self, batch: _Batch, entries: list[_Entry], steps: list[TxnOp], size: int
     ) -> Passing:
@@ -433,12 +364,11 @@ class Committer:
             return
         if not isinstance(error, Misuse | Refused):
             raise error
-        is_divisible = len(batch.claims) + bool(batch.entries) > 1  # sent before the first refusal
-        if error.code is ErrorCode.REPLY_TOO_LARGE and (is_divisible or not self._narrow):
-            self._narrow = True
-            return
         # A durable function and one of its children cannot end in the same transaction.
-        if error.code is not ErrorCode.DUPLICATE_KEY or len(batch.entries) == 1:
+        if (
+            error.code not in (ErrorCode.DUPLICATE_KEY, ErrorCode.REPLY_TOO_LARGE)
+            or len(batch.entries) == 1
+        ):
             log.error("refused", worker=self._worker, jobs=len(batch.entries), error=str(error))
         if len(batch.entries) == 1:
             entry = self._entries[0]
@@ -448,9 +378,6 @@ class Committer:
                 # Not even this can be written: the job stays claimed until the session ends.
                 del self._entries[0]
                 self._owner.on_settled([(entry.held, entry.verdict, Settled.STALE)])
-        # A claim alone was refused: sending it again would fail in the same way.
-        if not batch.entries:
-            raise error
         for entry in batch.entries:
             entry.alone = True
 
@@ -466,17 +393,6 @@ class Committer:
     def _go_on(self) -> None:
         self._paused = False
         self.flush_soon()
-
-    async def _recover(self) -> None:
-        """Find the jobs claimed by transactions whose answers were lost."""
-        sources = list(dict.fromkeys(self._doubtful))
-        try:
-            for source in sources:
-                self._owner.on_fetched(source, await source.recover())
-                self._doubtful = [each for each in self._doubtful if each is not source]
-        except (Unavailable, MaybeDone) as error:
-            self._check_session()
-            self._pause(error)
 
 
 def _contest(entry: _Entry, uniques: set[str]) -> bool:
@@ -495,10 +411,6 @@ def _left(entries: Iterable[_Entry]) -> Iterator[tuple[str, Wanted]]:
         verdict, held = entry.verdict, entry.held
         if isinstance(verdict, Leave):
             yield held.id.queue, verdict.wanted
-
-
-def _puts_into_line(verdict: Verdict) -> bool:
-    return isinstance(verdict, PutBack) or (isinstance(verdict, End) and bool(verdict.spawned))
 
 
 add_old_names(__name__)

@@ -149,6 +149,15 @@ class Gatherer:
         found = (each for each in self._gatherings.open.values() if each.queue == queue)
         return size and min((each.size - len(each.jobs) for each in found), default=size)
 
+    def missing_by_queue(self) -> dict[str, int]:
+        """Return `missing` for all queues where it is not 0."""
+        application = self._pool.application
+        if not application.batches:
+            return {}
+        declared = (application.queues.get(name, "") for name in application.batches)
+        queues = dict.fromkeys(filter(None, (*declared, *self._sizes)))
+        return {queue: count for queue in queues if (count := self.missing(queue))}
+
     @property
     def room_for_left(self) -> int:
         """How many jobs left by other workers may be held without a slot of their own."""

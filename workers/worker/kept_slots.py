@@ -14,7 +14,7 @@ from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.waits import until_gone
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.worker.fetcher import Fetcher
+from coord.workers.worker.claimer import JobClaimer
 from coord.workers.worker.held_job import HeldJob
 
 KEEP_S = 0.5  # the steward may be away, or give the limit to another job
@@ -29,14 +29,14 @@ class KeptSlots:
         self,
         client: KeyStore,
         places: KeyLayout,
-        fetcher: Fetcher,
+        claimer: JobClaimer,
         spawn: Callable[[Coroutine[object, object, None]], None],
         on_freed: Callable[[], None],
     ) -> None:
         self.count = 0
         self._client = client
         self._places = places
-        self._fetcher = fetcher
+        self._claimer = claimer
         self._spawn = spawn
         self._on_freed = on_freed
         self._other_rank: tuple[int, str] | None = None
@@ -44,13 +44,13 @@ class KeptSlots:
     def on_long_job(self, held: HeldJob) -> None:
         """Note that the worker has claimed a long job, so that more like it may wait."""
         if not held.job.limits or self._other_rank is None:
-            self._other_rank = self._fetcher.rank(held.id)
+            self._other_rank = self._claimer.rank(held.id)
         else:
-            self._other_rank = max(self._other_rank, self._fetcher.rank(held.id))
+            self._other_rank = max(self._other_rank, self._claimer.rank(held.id))
 
     def on_ended(self, held: HeldJob) -> None:
         """Keep the slot of a job under limits, before its verdict is sent."""
-        is_urgent = self._other_rank and self._fetcher.rank(held.id) < self._other_rank
+        is_urgent = self._other_rank and self._claimer.rank(held.id) < self._other_rank
         if is_urgent and not held.job.metered:  # under a rate, the successor waits for a token
             self.count += 1
             self._spawn(self._keep(held))
@@ -74,5 +74,4 @@ class KeptSlots:
             log.debug("a slot was kept in vain", job=held.id, why=repr(error))
         finally:
             self.count -= 1
-        self._fetcher.expect(held.id.queue)
         self._on_freed()

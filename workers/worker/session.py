@@ -1,6 +1,6 @@
 """The work of a worker during one session, from the first claim to the last verdict.
 
-    fetcher -> dispatcher -> child pool -> committer
+    claimer -> dispatcher -> child pool -> committer
     claims     backlog       runs          writes the verdict
 
 Jobs pass from part to part in batches, as they were claimed or answered; one job is a batch of one.
@@ -13,7 +13,7 @@ have some time to clean up, and return to the queue.
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 
@@ -39,6 +39,7 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.losses import count_unstarted, is_unexplained, without_tombstone
 from coord.workers.jobs.states import State
@@ -49,10 +50,10 @@ from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.canceller import Canceller
 from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.claim_records import ClaimRecords
+from coord.workers.worker.claimer import Fetched, JobClaimer
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.dispatcher import Dispatcher
 from coord.workers.worker.elections import Elections
-from coord.workers.worker.fetcher import Fetched, Fetcher, QueueFetcher
 from coord.workers.worker.gatherer import Gatherer
 from coord.workers.worker.grace_period import wait_for_jobs
 from coord.workers.worker.held_job import (
@@ -99,7 +100,7 @@ log = structlog.get_logger("workers")
 class WorkerSession:
     """Tracks the held jobs, and passes them between the parts of a worker.
 
-    It is the PoolOwner, CommitterOwner and GathererOwner. The pool and the counters outlive it.
+    It is the owner of each part. The pool and the counters outlive it.
     """
 
     def __init__(
@@ -179,19 +180,8 @@ class WorkerSession:
             abort=self._abort,
         )
         self._elections = Elections(client, session, settings, pool, timer)
-        self._fetcher = Fetcher(
-            client,
-            session,
-            settings,
-            known=self._held,
-            free=lambda: pool.claimable(self._free_slots, len(self._dispatcher.backlog)),
-            take=self.on_fetched,
-            functions=lambda: pool.known,
-            room_for_left=self._capacity_for_left,
-            for_call=self._capacity_for_call,
-            wake=self._committer.flush_soon,
-        )
-        self._kept = KeptSlots(client, places, self._fetcher, self._spawn, self._on_slots_freed)
+        self._claimer = JobClaimer(client, session, settings, self)
+        self._kept = KeptSlots(client, places, self._claimer, self._spawn, self._on_slots_freed)
         self._in_capped: dict[str, set[HeldJob]] = {queue: set() for queue in settings.queue_slots}
         """The jobs that take the slots of each queue that has its own."""
         self._group: asyncio.TaskGroup | None = None
@@ -206,9 +196,9 @@ class WorkerSession:
         return list(self._held.values())
 
     @property
-    def fetcher(self) -> Fetcher:
+    def claimer(self) -> JobClaimer:
         """The queues of this session."""
-        return self._fetcher
+        return self._claimer
 
     @property
     def is_steward(self) -> bool:
@@ -249,7 +239,7 @@ class WorkerSession:
                 self._group, self._registration = group, registration
                 self._pool.owner = self
                 tasks = [group.create_task(work) for work in self._background_work(registration)]
-                self._fetcher.open(group)
+                self._claimer.open(group)
                 self._committer.open(group)
                 await shutdown.at_least(Urgency.DRAIN)
                 await self._shut_down(shutdown)
@@ -264,6 +254,7 @@ class WorkerSession:
         self, registration: Registration
     ) -> Iterator[Coroutine[object, object, None]]:
         """Yield what runs until the last verdict is sent; a failure of any ends the session."""
+        yield self._claimer.run()
         yield self._canceller.run()
         yield self._stops.follow()
         yield self._log_feeds.follow()
@@ -308,25 +299,31 @@ class WorkerSession:
             await outlast(self._session, self._pool, self._name)
             self.on_capacity()
 
-    # --- claiming (called by the committer) ---
+    # --- claiming (called by the claimer) ---
 
-    def plan_claims(self) -> list[tuple[QueueFetcher, int]]:
-        """Divide the free slots among the queues that may have jobs."""
-        return self._fetcher.wanted(self._capacity()) if self._fetcher.is_active else []
+    @property
+    def claims(self) -> Collection[Claim]:
+        """The claims of the held jobs."""
+        return self._held
 
-    def plan_claims_including(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
-        """Divide the free slots, also among `queues`, which are about to get jobs."""
-        return self._fetcher.wanted(self._capacity(), also=queues)
+    @property
+    def known(self) -> KnownFunctions:
+        """The job functions of the children."""
+        return self._pool.known
 
-    def _capacity(self) -> int:
-        """Return how many jobs may be claimed; claims under way are not yet subtracted."""
+    def room_to_claim(self, *, has_backlog: bool) -> int:
+        """Return how many jobs to claim.
+
+        A claim that waits takes only free slots: by the time it is answered, the running jobs may
+        have turned out to be long.
+        """
         if not self._claiming or not self._pool.is_ready or self._is_held_back:
             return 0
-        ahead = 0 if self._pool.is_stalled else self._run_times.ahead(self._settings.crew.slots)
+        ahead = self._run_times.ahead(self._settings.crew.slots)
         if self._is_recording:
             ahead = min(ahead, AHEAD_OF_RECORDS * self._settings.crew.slots)
         free, waiting = self._free_slots - self._kept.count, len(self._dispatcher.backlog)
-        if self._kept.count:
+        if self._kept.count or self._pool.is_stalled or not has_backlog:
             ahead = 0
         is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not ahead:
@@ -337,24 +334,31 @@ class WorkerSession:
     def _is_held_back(self) -> bool:
         return self._dispatcher.is_held_back or self.is_in_doubt
 
-    def _capacity_for_call(self, queue: str) -> int:
-        """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""
-        return 0 if self._dispatcher.backlog else self._gatherer.missing(queue)
+    def room_by_queue(self) -> Mapping[str, int]:
+        """Return the free slots of the queues that have their own."""
+        slots = self._settings.queue_slots
+        return {queue: slots[queue] - len(jobs) for queue, jobs in self._in_capped.items()}
 
-    def on_fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
+    def room_in_calls(self) -> Mapping[str, int]:
+        """Return how many jobs of some queues may be claimed for one free slot."""
+        return {} if self._dispatcher.backlog else self._gatherer.missing_by_queue()
+
+    def on_drained(self) -> None:
+        """Start the batches that have waited for more jobs."""
+        self._gatherer.recheck()
+
+    def on_fetched(self, queue: str, fetched: Fetched) -> None:
         """Add the claimed jobs."""
-        jobs = self._accept(source.queue, fetched)
+        jobs = self._accept(queue, fetched)
         self._canceller.check(jobs, fetched)
         if lost := [held for held in jobs if held.kv.claims > 1 or held.job.lost]:
             jobs = self._count_losses(jobs, lost)
         self._admit(jobs)
         if self._pool.application.batches:
-            self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
+            self._gatherer.claimed(queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
             self._gatherer.recheck()
-        self._fetcher.update_waits(source)
         self._dispatcher.dispatch()
-        if self._fetcher.is_active:
-            self._committer.flush_soon()
+        self._claimer.update_soon()
 
     def _admit(self, jobs: Sequence[HeldJob]) -> None:
         for is_staged, some in groupby(
@@ -369,7 +373,7 @@ class WorkerSession:
     def _accept(self, queue: str, fetched: Fetched) -> list[HeldJob]:
         """Hold the claimed jobs, and return those that are new.
 
-        The look-up after a lost answer also finds jobs that were handed over or left for us.
+        The look-up after a lost answer also finds jobs that were left for us.
         """
         jobs = []
         for kv in fetched.kvs:
@@ -427,8 +431,7 @@ class WorkerSession:
             self._on_slots_freed()
 
     def _on_slots_freed(self) -> None:
-        self._fetcher.on_capacity()
-        self._committer.flush_soon()
+        self._claimer.update_soon()
 
     def _queue(self, jobs: Iterable[HeldJob]) -> None:
         """Put jobs into the backlog for the children, but for those that must not be started."""
@@ -445,7 +448,7 @@ class WorkerSession:
                 elif fault:
                     self._refuse(held, fault)
                 elif self._in_capped and not self._takes_queue_slot(held):
-                    verdicts.append((held, PutBack()))  # two claims were under way at once
+                    verdicts.append((held, PutBack()))  # claimed before its slots were taken
                 else:
                     job = held.job
                     if (
@@ -484,7 +487,7 @@ class WorkerSession:
         if self._group is not None:
             join(self._group, refuse())
 
-    def _capacity_for_left(self) -> int:
+    def room_for_left(self) -> int:
         """Return how many jobs left by other workers may be claimed now.
 
         They do not have to wait until this worker is idle, because few workers may be able to run
@@ -517,7 +520,7 @@ class WorkerSession:
 
     def is_drained(self, queue: str) -> bool:
         """Tell whether a queue was last found empty, and all its claimed jobs have arrived."""
-        return self._fetcher.is_drained(queue) and not self._stops.is_checking
+        return self._claimer.is_drained(queue) and not self._stops.is_checking
 
     def put_back(self, held: HeldJob) -> None:
         """Return a job to its queue."""
@@ -533,10 +536,9 @@ class WorkerSession:
     def on_capacity(self) -> None:
         """Start and claim more jobs; a child may be new, and know other functions."""
         self._elections.check_for_flows()
-        self._fetcher.recheck_left()
-        self._fetcher.on_capacity()
+        self._claimer.recheck_left()
         self._dispatcher.dispatch()
-        self._committer.flush_soon()
+        self._claimer.update_soon()
 
     def on_outcomes(self, answers: Sequence[Answer]) -> None:
         """Decide on the verdicts of attempts, and send them."""
@@ -617,13 +619,13 @@ class WorkerSession:
                 self._queue([held])  # for another call
             else:
                 self._dispatcher.backlog.appendleft(held)
+        self._claimer.update_soon()
         self._dispatcher.dispatch()
         self._dispatcher.sweep_later()
 
     def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
-        """Return the operations that free the slots of jobs, to be sent with their verdicts."""
-        entries = [release_entry(held.taken[1], held.kv) for held in jobs if held.taken]
-        return [*self._fetcher.release_ops(jobs), *entries]
+        """Return the operations that delete the entries of left jobs, sent with their verdicts."""
+        return [release_entry(held.taken[1], held.kv) for held in jobs if held.taken]
 
     def on_settled(self, results: Sequence[Settlement]) -> None:
         """Forget and count the jobs whose verdicts the store has answered."""
@@ -631,13 +633,12 @@ class WorkerSession:
         for jobs, verdict, how in group_alike(results):
             self._forget(jobs)
             self._report(jobs, verdict, how)
-        self._fetcher.on_capacity()
+        self._claimer.update_soon()
         if not self._held:
             self._idle.set()
 
     def _forget(self, jobs: Sequence[HeldJob]) -> None:
         """Drop all that is kept about some jobs of one queue."""
-        self._fetcher.on_claim_ended(jobs[0].id.queue, *[held.kv for held in jobs])
         self._starts.discard(jobs)
         self._dispatcher.forget(jobs)
         for held in jobs:
@@ -672,6 +673,7 @@ class WorkerSession:
             self._send_verdict(held, verdict)
         if held.stage is not None:
             self._stops.on_verdict(held, verdict)
+        self._claimer.update_soon()  # after the committer, so that the claim shares its entry
 
     def _send_verdict(self, held: HeldJob, verdict: Verdict) -> None:
         if held.flow is None:
@@ -714,7 +716,7 @@ class WorkerSession:
         self._claiming = False
         self._queue_all(self._stops.take_unchecked())  # which now returns them to the queue
         self._queue_all(self._gatherer.take_all())  # likewise
-        await self._fetcher.stop()
+        await self._claimer.stop()
         self._dispatcher.return_backlog()
         await wait_for_jobs(self._all_ended(), shutdown, self._pool, self._settings)
         # Killed jobs return to the queue at once, and so do those that children have returned
@@ -723,7 +725,6 @@ class WorkerSession:
             held.record_progress()
             self._settle(held, interrupted(held, self._name, self._timer.now_unix_ms()))
         self._dispatcher.return_backlog()
-        await self._fetcher.close()
         with contextlib.suppress(TimeoutError, CoordError):
             async with asyncio.timeout(self._settings.hand_back_s):
                 await self._records.quiet()
@@ -731,14 +732,13 @@ class WorkerSession:
                 await self._committer.wait_idle()
                 if self._statistics is not None:
                     await self._statistics.write(self._places)
-                if not self._held:
-                    step = without_tombstone(self._places, self._name, self._fetcher.queues)
+                if not self._held and self._claimer.is_settled:
+                    step = without_tombstone(self._places, self._name, self._claimer.queues)
                     await self._client.txn(step.compare, step.success)
         for job in sorted(str(held.id) for held in self._held.values()):
             log.warning("not returned; returns when the lease expires", worker=self._name, job=job)
 
     async def _all_ended(self) -> None:
-        await self._committer.wait_idle()  # a claim may still be under way
         while self._held:
             self._idle.clear()
             await self._idle.wait()

@@ -69,7 +69,7 @@ SLOTS_MAX = 100_000
 PROCESSES_MAX = 1024
 GRACE_S = 5.0  # service managers and container engines kill after 10 s
 CLEANUP_S = 2.0
-QUEUES_MAX = 64
+QUEUES_MAX = 1000
 PLACES_OF_APP = KeyLayout()
 """A placeholder for the places of the application, which a child reports after importing it."""
 _TAG = re.compile(r"[^\s,]+")

@@ -169,8 +169,8 @@ class LeftJobs:
         """To be set when there may be room again."""
         self._taking: dict[str, asyncio.Future[None]] = {}
 
-    async def follow(self, take: Take) -> None:
-        """Claim jobs while there is room, until cancelled.
+    async def follow(self, take: Take, since: int | None = None) -> None:
+        """Claim jobs while there is room, until cancelled or `is_idle_since` a revision.
 
         Raises:
             SessionLost: the session ended.
@@ -181,11 +181,17 @@ class LeftJobs:
                 await self._retried(lambda: following.enter_async_context(self._wanted))
                 while True:
                     self.update_waits()
+                    if since is not None and self.is_idle_since(since):
+                        return
                     await self._retried(self._wanted.change)
         finally:
             self._group = None
             self._lines.clear()
             self._drained(RELEASED)
+
+    def is_idle_since(self, revision: int) -> bool:
+        """Tell whether no kind is announced, as of a revision or later."""
+        return self._wanted.revision >= revision and not self._wanted.keys
 
     async def quiet(self) -> None:
         """Wait until all that was being claimed when `follow` ended has been passed on."""

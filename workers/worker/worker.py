@@ -137,7 +137,7 @@ class Worker:
             host=self._host,
             pid=os.getpid(),
             version=VERSION,
-            queues=named if session is None else session.fetcher.queues,
+            queues=named if session is None else session.claimer.queues,
             slots=settings.crew.slots,
             tags=settings.tags,
             started_unix_ms=self._started_unix_ms,
@@ -152,7 +152,7 @@ class Worker:
             failed=tally.failed,
             clock_ahead_ms=self._clock.ahead_ms,
             functions=self._pool.known.hash,
-            warnings=(*self._pool.warnings, *(session.fetcher.warnings if session else ())),
+            warnings=tuple(self._pool.warnings),
             queue_patterns=() if named == settings.queues else settings.queues,
         )
 

@@ -35,7 +35,6 @@ from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.steward import Steward
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.worker.offers import handed, slot_key
 
 PLACES = KeyLayout()
 QUEUES = ("q", "r")
@@ -44,7 +43,7 @@ TTL_MS = 900
 STEPS = 250
 SEEDS = 30
 WEIGHTS = {
-    "enqueue": 20, "claim": 20, "offer": 12, "hear": 12, "end": 14, "bury": 2, "retry": 6,
+    "enqueue": 20, "claim": 32, "end": 14, "bury": 2, "retry": 6,
     "snooze": 3, "put back": 2, "give back": 2, "cancel": 4, "replay": 3, "limit": 3,
     "no limit": 2, "stall": 3, "wake": 5, "die": 2, "lose": 4,
 }  # fmt: skip
@@ -64,18 +63,6 @@ class _Worker:
         held = at.held_by(self.name)
         reply = await self.client.claim(at.ready, held, self.session.lease, 2)
         self.claimed += reply.kvs
-
-    async def offer(self, queue: str) -> None:
-        """Lay out slots, whether or not they are free."""
-        at = PLACES.queue(queue)
-        for number in (b"0000", b"0001"):
-            await self.client.put(slot_key(at, self.name, number), lease=self.session.lease)
-
-    async def hear(self, queue: str) -> None:
-        """Learn what was handed over."""
-        at = PLACES.queue(queue)
-        notes = await self.client.get(at.handed_to(self.name), prefix=True)
-        self.claimed += [handed(at, self.name, note)[1] for note in notes.kvs]
 
 
 class _Steward:
@@ -133,8 +120,8 @@ class _World:
         match action:
             case "enqueue":
                 self.enqueued.append(await store.enqueue(luck.choice(QUEUES), self.new_job()))
-            case "claim" | "offer" | "hear":
-                await getattr(worker, action)(luck.choice(QUEUES))
+            case "claim":
+                await worker.claim(luck.choice(QUEUES))
             case "end" | "bury" | "retry" | "snooze" | "put back" | "give back":
                 if worker.claimed:
                     await self.settle_claim(worker, luck.choice(worker.claimed), action)

@@ -5,8 +5,8 @@ import pytest
 from coord.workers.child.attempt import BadResult, encode_result
 from coord.workers.child_protocol import Tail
 from coord.workers.jobs.job import Backoff
+from coord.workers.retired.fetcher import shares
 from coord.workers.worker.child_pool import AHEAD_IN_CHILD_MAX, AHEAD_IN_WORKER_MAX, RunTimes
-from coord.workers.worker.fetcher import shares
 from coord.workers.worker.held_job import wait_ms
 
 

@@ -4,7 +4,6 @@ import asyncio
 import os
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -12,12 +11,10 @@ from coord.errors import MaybeDone
 from coord.protocol.requests import Claim, Compare, LeaseRevoke, Txn, TxnOp, TxnReply
 from coord.recipes.parts.claims import Claimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import Backoff, Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
-from coord.workers.worker.fetcher import QueueFetcher
 from coord.workers.worker.shutdown import Urgency
 
 pytestmark = pytest.mark.integration
@@ -345,33 +342,3 @@ async def test_what_was_claimed_ahead_behind_a_long_job_is_done_by_another_worke
     assert ahead.count > 1
     assert {ending.worker for ending in endings} == {"b"}
     assert {ending.attempt for ending in endings} == {1}
-
-
-class Unhurried(LocalClient):
-    """A client that hears late of what its transactions have done."""
-
-    async def txn(self, *args: Any, **options: Any) -> TxnReply:
-        reply = await super().txn(*args, **options)
-        await settle(20)
-        return reply
-
-
-@pytest.mark.parametrize("turns", [3, 10, 15, 19])
-@in_loop
-async def test_a_claim_that_was_cancelled_counts_as_no_attempt(turns: int) -> None:
-    client = Unhurried(LocalCluster())
-    store = JobStore(client)
-    job = await store.enqueue("default", Job("noop", attempts_max=1))
-    async with client.session(ttl_ms=60_000) as session:
-        source = QueueFetcher(
-            client, session, store.places, "default", "w", lambda: 1, int, KnownFunctions, int
-        )
-        for _ in range(3):
-            drawing = asyncio.create_task(source.fetch(1))
-            await settle(turns)
-            drawing.cancel()
-            await asyncio.gather(drawing, return_exceptions=True)
-            await settle(200)
-        found = await store.find(job)
-    assert found is not None
-    assert (found.state, found.attempt) == (State.READY, 0)

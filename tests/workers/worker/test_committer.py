@@ -28,7 +28,6 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import ask_to_end
 from coord.workers.worker import committer as committer_module
 from coord.workers.worker.committer import FULL_IN_FLIGHT_MAX, IN_FLIGHT_MAX, Committer
-from coord.workers.worker.fetcher import QueueFetcher
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, SnoozeUntil, Verdict, judge
 from coord.workers.worker.settlement import settlement_result, settlement_txn
 
@@ -175,19 +174,10 @@ def test_an_answer_that_tells_of_another_claims_ending_is_stale() -> None:
 
 
 class Owner:
-    """Wants no jobs, and notes what became of the verdicts."""
+    """Notes what became of the verdicts."""
 
     def __init__(self):
         self.settlements = []
-
-    def plan_claims(self):
-        return []
-
-    def plan_claims_including(self, queues):
-        return []
-
-    def on_fetched(self, source, fetched):
-        raise AssertionError("nothing was claimed")
 
     def release_ops(self, jobs):
         return []
@@ -262,27 +252,6 @@ async def test_only_full_transactions_are_sent_far_ahead(
         await committer.wait_idle()
     assert under_way == sent
     assert owner.settlements == [Settled.DONE] * len(jobs)
-
-
-@in_loop
-async def test_claims_under_way_together_may_both_be_too_large(store: JobStore) -> None:
-    queues, fetched = ("a", "b"), []
-    async with store.client.session() as session, asyncio.TaskGroup() as group:
-        sources = [QueueFetcher(store.client, session, PLACES, q, "w", int, int) for q in queues]
-        wishes = [[(source, 1) for source in sources] for _ in range(3)]
-
-        class Claiming(Owner):
-            def plan_claims(self):
-                return wishes.pop() if wishes else []
-
-            def on_fetched(self, source, _):
-                fetched.append(source.queue)
-
-        client = TwiceRefusing(store.client, ErrorCode.REPLY_TOO_LARGE)
-        committer = Committer(client, session, PLACES, "w", WallTimer(), Claiming())
-        committer.open(group)
-        await settle()
-    assert fetched == ["a"]
 
 
 @in_loop

@@ -9,9 +9,9 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.testing.running_worker import ended, working
 from coord.workers.worker.child_pool import LOOKAHEAD, RunTimes
+from coord.workers.worker.claimer import CLAIM_MAX
 from coord.workers.worker.committer import IN_FLIGHT_MAX
 from coord.workers.worker.dispatcher import Dispatcher
-from coord.workers.worker.fetcher import CLAIM_MAX
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("app")]
 APP, ONE_PROCESS = "preload_app:app", {"processes": 1, "preload": True}

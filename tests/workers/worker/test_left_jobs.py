@@ -197,9 +197,11 @@ async def test_a_cancelled_job_that_nobody_knew_leaves_nothing(releases: Release
 
 
 @in_loop
-async def test_idle_workers_are_handed_only_what_they_know(releases: Releases) -> None:
+async def test_a_job_that_reaches_an_idle_worker_without_its_function_is_left_once(
+    releases: Releases,
+) -> None:
     async with releases.working("old", releases.old) as old, releases.working("new", releases.new):
         for a in range(30):  # one after another: both are idle each time
             job = await releases.call(releases.new, "added", a=a)
             await job.result(timeout_s=30)
-    assert old.tally.left <= 5, "until the program knows who knows what"
+    assert 0 < old.tally.left <= 30

@@ -19,7 +19,6 @@ from coord.workers import Gate, GateStore, Limit, LimitStore, Signal
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import result, working
-from coord.workers.worker.fetcher import _is_all
 
 APP = """
 from coord.workers import App
@@ -81,7 +80,7 @@ async def test_large_jobs_are_all_claimed_and_found_again(size_bytes: int) -> No
         await client.put(f"ready/{number:02}", bytes(size_bytes))
     async with client.session() as session:
         claimer = Claimer(client, session, b"ready/", b"held/")
-        while not _is_all(await claimer.try_claim(100), 100):
+        while await claimer.try_claim(100):
             pass
         assert len(claimer.holding) == 16
         unaware = Claimer(client, session, b"ready/", b"held/")

@@ -20,8 +20,7 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.running_worker import ended
-from coord.workers.worker import queue_finder
-from coord.workers.worker.queue_finder import MATCHES_MAX, QueueFinder
+from coord.workers.worker.claimer import RECENT_MAX
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
@@ -82,14 +81,6 @@ def shop(store: JobStore) -> Shop:
     return Shop(store)
 
 
-@pytest.fixture
-def few(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Serve two matches at a time, in short turns."""
-    monkeypatch.setattr(queue_finder, "MATCHES_MAX", 2)
-    monkeypatch.setattr(queue_finder, "GAPS_MAX", 6)
-    monkeypatch.setattr(queue_finder, "TURN_S", 0.01)
-
-
 @in_loop
 async def test_queues_that_fit_are_run_whenever_they_appear(shop: Shop, store: JobStore) -> None:
     early = await store.enqueue("mail.eu", NOTE)
@@ -110,11 +101,12 @@ async def test_queues_that_fit_are_run_whenever_they_appear(shop: Shop, store: J
 async def test_the_first_job_may_be_delayed_limited_or_paused(shop: Shop, store: JobStore) -> None:
     await LimitStore(store.client, store.places, store.site.timer).set("one", Limit(1))
     await store.pause("paused")
-    async with shop.worker("*") as worker:
+    async with shop.worker("*"):
         await ended(store, Job("note", due_unix_ms=store.site.timer.now_unix_ms() + 50), "later")
         await ended(store, Job("note", limits=("one",)), "limited")
         job = await store.enqueue("paused", NOTE)
-        await shop.until(lambda: "paused" in worker.entry().queues)
+        await settle()
+        assert "paused" not in shop.queues
         await store.resume("paused")
         await store.wait(job)
     assert shop.queues == ["later", "limited", "paused"]
@@ -170,16 +162,6 @@ async def test_claims_from_an_earlier_queue_cost_no_match_its_turn(
 
 
 @in_loop
-async def test_a_job_is_handed_over_in_a_queue_that_was_found(shop: Shop, store: JobStore) -> None:
-    async with shop.worker("t.*"):
-        for _ in range(3):
-            await ended(store, NOTE, "t.a")
-            await settle(500)
-        await store.enqueue("t.a", Job("note", {"waits": True}))
-        assert await shop.keys("queue/t.a/handed/w/") == 1
-
-
-@in_loop
 async def test_a_job_that_another_worker_has_left_is_found(shop: Shop, store: JobStore) -> None:
     async with shop.worker("t.a", name="old", knows="other"):
         job = await store.enqueue("t.a", NOTE)
@@ -190,78 +172,50 @@ async def test_a_job_that_another_worker_has_left_is_found(shop: Shop, store: Jo
 
 
 @in_loop
-async def test_the_finder_neither_polls_nor_hears_of_known_queues(cluster: LocalCluster) -> None:
-    client, store = CountingClient(cluster), JobStore(cluster.client())
-    settings = WorkerSettings("w", PoolSettings("a"), ("t.*", "t.named"))
-    found: list[str] = []
-    finder = QueueFinder(client, settings, "t.*", lambda added, _: found.extend(added))
-    finding = asyncio.create_task(finder.run())
-    await store.enqueue("t.a", NOTE)
-    await settle(200)
-    client.take_counts()
-    for queue in ("t.a", "t.named", "other") * 20:
-        await store.enqueue(queue, NOTE)
-    await settle(200)
-    assert client.take_counts() == (0, 0, 0)
-    await store.enqueue("t.b", NOTE)
-    await settle(200)
-    assert (found, client.requests) == (["t.a", "t.b"], 0)
-    finding.cancel()
-    await asyncio.wait((finding,))
+async def test_a_worker_hears_nothing_of_the_jobs_that_others_run(cluster: LocalCluster) -> None:
+    client, others = CountingClient(cluster), Shop(JobStore(cluster.client()))
+    busy = Shop(JobStore(client))
+    async with busy.worker("t.*", name="busy", steward=False):
+        await others.store.enqueue("t.first", Job("note", {"waits": True}))
+        await busy.until(lambda: busy.ran)
+        async with others.worker("t.*"):
+            await ended(others.store, NOTE, "t.a")
+            client.take_counts()
+            for number in range(50):
+                await ended(others.store, NOTE, f"t.{number}")
+            requests, watches, wake_ups = client.take_counts()
+    assert (watches, wake_ups) == (0, 0)
+    assert requests < 10  # it goes on writing its entry in the registry
 
 
+@pytest.mark.parametrize("named", [False, True])
 @in_loop
-async def test_an_idle_queue_is_given_up_and_found_again(
-    shop: Shop, store: JobStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(queue_finder, "IDLE_S", 0.01)
-    async with shop.worker("t.*", slots=2) as worker:
-        running = await store.enqueue("t.a", Job("note", {"waits": True}))
-        await shop.until(lambda: shop.ran and not worker.entry().queues)
-        await ended(store, NOTE, "t.a")
-        await shop.until(lambda: not worker.entry().queues)
-        shop.go_on.set()
-        assert (await store.wait(running)).state is State.DONE
-        await settle(500)
-        assert await shop.keys("queue/t.a/") == await shop.keys("queue/t.a/done/") == 2
-        await ended(store, NOTE, "t.a")
-    assert len(shop.ran) == 3
-
-
-@in_loop
-async def test_ten_times_as_many_queues_as_are_served_all_run(shop: Shop, store: JobStore) -> None:
-    jobs = [await store.enqueue(f"t.{number}", NOTE) for number in range(10 * MATCHES_MAX)]
-    async with shop.worker("t.*", slots=16) as worker:
-        await shop.until(lambda: len(shop.ran) == len(jobs) and not worker.entry().warnings)
-        assert len(worker.entry().queues) <= MATCHES_MAX
+async def test_hundreds_of_queues_all_run(shop: Shop, store: JobStore, named: bool) -> None:
+    queues = [f"t.{number}" for number in range(300)]
+    jobs = [await store.enqueue(queue, NOTE) for queue in queues]
+    async with shop.worker(*(queues if named else ["t.*"]), slots=16) as worker:
+        await shop.until(lambda: len(shop.ran) == len(jobs))
+        assert len(worker.entry().queues) == (300 if named else RECENT_MAX)
     assert sorted(shop.ran) == sorted(jobs)
 
 
-@pytest.mark.usefixtures("few")
 @in_loop
-async def test_queues_that_never_empty_take_turns_with_a_warning(
-    shop: Shop, store: JobStore
-) -> None:
-    for queue in ("t.a", "t.b", "t.c"):
-        await store.pause(queue)
-        await store.enqueue(queue, NOTE)
-    async with shop.worker("t.*") as worker:
-        await shop.until(lambda: worker.entry().warnings)
-        assert "more than 2 queues that fit t.* have jobs" in worker.entry().warnings[0]
+async def test_paused_queues_with_jobs_delay_no_other(shop: Shop, store: JobStore) -> None:
+    for number in range(200):
+        await store.pause(f"t.{number}")
+        await store.enqueue(f"t.{number}", NOTE)
+    async with shop.worker("t.*"):
         await ended(store, NOTE, "t.z")
-        await ended(store, NOTE, "t.0")
-        await store.resume("t.b")
-        await shop.until(lambda: not worker.entry().warnings)
-        await ended(store, NOTE, "t.new")
+        await store.resume("t.7")
+        await shop.until(lambda: len(shop.ran) == 2)
+    assert shop.queues == ["t.z", "t.7"]
 
 
-@pytest.mark.usefixtures("few")
 @pytest.mark.parametrize("seed", range(6))
 @in_loop
 async def test_each_job_runs_once_while_queues_come_and_go(
-    cluster: LocalCluster, store: JobStore, monkeypatch: pytest.MonkeyPatch, seed: int
+    cluster: LocalCluster, store: JobStore, seed: int
 ) -> None:
-    monkeypatch.setattr(queue_finder, "IDLE_S", 0.005)
     luck, client, jobs = random.Random(seed), cluster.client(), []
     shop = Shop(JobStore(client))
     async with shop.worker("t.*", slots=3), shop.worker("*", name="v", fair=True):

@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from coord.protocol.requests import TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
+from coord.testing.local_claims import Link
 from coord.workers.child_protocol import Recalled
 from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job
@@ -15,8 +17,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChild, InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker import fetcher
-from coord.workers.worker import fetcher as offers
+from coord.workers.worker import claimer
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
@@ -75,13 +76,16 @@ class _Silent(LocalClient):
             await asyncio.Event().wait()
         return await super().txn(*args, **options)
 
+    def _carry_claims(self, *claim: Any) -> Any:
+        link = Link(lambda txn: self._write(txn, TxnReply), lambda send: self.is_away or send())
+        return self.cluster._carrier(link, claim[:3], claim[3])
+
 
 @in_loop
 async def test_a_worker_that_stops_without_a_cluster_says_so_once_and_why(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(fetcher, "WITHDRAW_S", 0.01)
-    monkeypatch.setattr(offers, "TAKE_BACK_S", 0.01)
+    monkeypatch.setattr(claimer, "SETTLE_S", 0.01)
     app, timer, crew = App(), HandTimer(), PoolSettings("inline:app", slots=4)
 
     @app.job(queue="a")

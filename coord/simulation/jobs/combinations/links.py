@@ -14,8 +14,10 @@ from typing import Any, TypeVar
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.claims import ClaimSink
 from coord.client.ops import Text
 from coord.client.session import Lost
+from coord.client.waiting_claim import Carrier
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable, error_from
 from coord.protocol.frames import WriteFrame
 from coord.protocol.model import Event
@@ -35,6 +37,7 @@ from coord.protocol.requests import (
     RangeReply,
     ReadOp,
     Reply,
+    Txn,
     TxnOp,
     TxnReply,
     WriteOp,
@@ -42,6 +45,7 @@ from coord.protocol.requests import (
 from coord.simulation.cluster.loop_process import LoopProcess
 from coord.simulation.cluster.schedule import Alarm, Schedule
 from coord.testing.local import LocalCluster, LocalWatch
+from coord.testing.local_claims import Link
 
 DELAY_MS_MAX = 3.0  # of a message on a healthy link
 _TIMEOUT_MS_MAX = 200.0  # until a client gives up on an answer
@@ -67,13 +71,12 @@ class TimedCluster(LocalCluster):
         self._schedule = schedule
         self._told = told
         self._expiry: Alarm | None = None
+        self._writer = ""
 
     def write_for(self, process: str, op: WriteOp) -> Reply:
         """Apply a write of a process."""
-        before, reply = self.store.revision, self.write(op)
-        if self.store.revision > before:
-            self.writers[self.store.revision] = process
-        return reply
+        self._writer = process
+        return self.write(op)
 
     def keys(self, prefix: bytes) -> list[bytes]:
         """Return the keys under a prefix, in order."""
@@ -83,12 +86,15 @@ class TimedCluster(LocalCluster):
 
     def _apply(self, frames: tuple[WriteFrame, ...]) -> tuple[tuple[Reply, ...], ...]:
         self._time_ms, before = int(self._schedule.now_ms), self.store.revision
+        writer, self._writer = self._writer, ""
         replies = super()._apply(frames)
         if self.store.revision > before:
             for events in map(tuple, self.store.events(before + 1, self.store.revision)):
                 revision = events[0].kv.mod_revision
                 self.log[revision], self.seen_ms[revision] = events, self._schedule.now_ms
                 self._told(events)
+            if writer:
+                self.writers[self.store.revision] = writer
         deadline_ms, alarm = self.store.next_deadline_ms(), self._expiry
         if deadline_ms is not None and not (
             alarm and alarm.pending and alarm.due_ms <= deadline_ms + 1
@@ -100,6 +106,7 @@ class TimedCluster(LocalCluster):
 
     def _expire(self) -> None:
         self._apply(())
+        self._claims.serve(self.store)
 
 
 @frozen
@@ -188,10 +195,41 @@ class LinkedClient:
         prefix: bool = False,
         start_revision: int = 0,
         no_delete: bool = False,
+        subfolder: Text = b"",
     ) -> LocalWatch:
         """See Client.watch."""
         start, end = ops.key_range(key, range_end, prefix, False)
-        return _LinkedWatch(self, self._cluster, start, end, start_revision, no_delete)
+        return _LinkedWatch(
+            self, self._cluster, start, end, start_revision, no_delete, ops.text_bytes(subfolder)
+        )
+
+    def _carry_claims(self, sources: bytes, lease: int, target: bytes, sink: ClaimSink) -> Carrier:
+        def write(txn: Txn) -> TxnReply:
+            reply = self._cluster.write_for(self._process.name, txn)
+            if self._schedule.now_ms < self.lossy_until_ms and self._luck.random() < self.loss:
+                self.losses += 1
+                raise _maybe_done()
+            if isinstance(reply, ErrorReply):
+                raise error_from(ErrorCode(reply.code), reply.detail)
+            assert isinstance(reply, TxnReply), reply
+            return reply
+
+        def to_store(message: Callable[[], None]) -> None:
+            if not (self._process.ended or self._is_closed):
+                self._asked_ms = self._arrival_ms(self._asked_ms)
+                self._schedule.at(self._asked_ms, message)
+
+        def to_claimer(message: Callable[[], None]) -> None:
+            self._answered_ms = self.deliver(self._answered_ms, message)
+
+        # A member does not always know that a process has ended.
+        link = Link(
+            write,
+            to_store,
+            to_claimer,
+            lambda: not self._process.ended or self._luck.random() < 0.5,
+        )
+        return self._cluster._carrier(link, (sources, lease, target), sink)
 
     @contextlib.asynccontextmanager
     async def session(self, ttl_ms: int = 10_000) -> AsyncIterator[LinkedSession]:
@@ -306,11 +344,12 @@ class _LinkedWatch(LocalWatch):
         end: bytes,
         start_revision: int,
         no_delete: bool,
+        subfolder: bytes,
     ) -> None:
         self._client = client
         self._fed_ms = 0.0
         self._beyond = end or key + b"\0"
-        super().__init__(cluster, key, end, start_revision, no_delete)
+        super().__init__(cluster, key, end, start_revision, no_delete, subfolder)
 
     def feed(self, events: Iterable[Event]) -> None:
         """Send the events of one revision, if any of them is in the range."""

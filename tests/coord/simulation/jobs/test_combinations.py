@@ -14,7 +14,7 @@ from coord.simulation.jobs.combinations.coverage import pair_name, table, uncove
 from coord.simulation.jobs.combinations.features import REFUSED, JobFeature, Pair, check_refused
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.run import run_seed
-from coord.workers.worker.fetcher import Fetcher
+from coord.workers.worker.claimer import JobClaimer
 
 
 def test_a_few_seeds_keep_every_promise() -> None:
@@ -64,7 +64,7 @@ def test_a_campaign_fails_if_a_pair_has_not_met(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_failing_seed_is_printed_with_its_replay(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Fetcher, "wanted", lambda *_, **__: 1 / 0)
+    monkeypatch.setattr(JobClaimer, "_demand", lambda *_, **__: 1 / 0)
     told = CliRunner().invoke(command.main, ["--first", "3", "--seeds", "1", "--jobs", "1"])
     assert told.exit_code == 1
     assert "replay: python -m coord.simulation.jobs.combinations --seed 3 " in told.output

@@ -4,12 +4,15 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
+import attrs
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 import coord.workers.jobs.enqueue
 from coord.client import ops
 from coord.errors import MaybeDone
+from coord.protocol import waiting_claims
 from coord.protocol.requests import Column, ForEach, Txn
 from coord.simulation.cluster.faults import ClientCut, Fault, Swarm
 from coord.simulation.jobs.__main__ import main
@@ -17,6 +20,7 @@ from coord.simulation.jobs.campaign import parts_of, run_seed
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.simulation.recipes import campaign
 from coord.simulation.recipes.player import Manners
+from coord.store import claim_waits
 from coord.workers.flows import recorder
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.waker import _Waker
@@ -28,7 +32,6 @@ from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.worker import committer, settlement
-from coord.workers.worker.fetcher import QueueFetcher
 
 _SEEDS = (7, 10)  # quick ones
 
@@ -66,12 +69,20 @@ def _first_failure(name: str, seeds: int, first: int = 0) -> str:
 
 @pytest.mark.long
 def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    honest = QueueFetcher.claiming
+    honest = waiting_claims.claiming
 
-    def claim(self: QueueFetcher, limit: int) -> Txn:
-        return Txn((), honest(self, limit).success, ())
+    def claim(sources: waiting_claims.Sources, *rest: Any) -> Txn:
+        return honest(msgspec.structs.replace(sources, unless=b"never/"), *rest)
 
-    monkeypatch.setattr(QueueFetcher, "claiming", claim)
+    def supply(self: Any, store: Any, group: Any, folder: bytes, arriving: int) -> Any:
+        blind = attrs.evolve(
+            group, sources=msgspec.structs.replace(group.sources, unless=b"never/")
+        )
+        return honest_supply(self, store, blind, folder, arriving)
+
+    honest_supply = claim_waits.ClaimWaits._supply
+    monkeypatch.setattr(claim_waits, "claiming", claim)
+    monkeypatch.setattr(claim_waits.ClaimWaits, "_supply", supply)
     assert "claimed while shut" in _first_failure("gated jobs", 8)
 
 

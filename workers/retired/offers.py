@@ -62,11 +62,6 @@ class Offers:
         self._open: set[bytes] = set()
         """Numbers of the slots that are offered, as far as known."""
 
-    @property
-    def is_in_use(self) -> bool:
-        """Whether the end of a claim may concern an offer; not while the queue has a backlog."""
-        return self.is_published or bool(self._used)
-
     def making(self, count: int) -> list[TxnOp]:
         """Return operations that offer up to `count` slots; none before `follow` watches."""
         self._open.clear()  # offers that still exist are only written again

@@ -13,9 +13,9 @@ from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
-from coord.workers.worker.fetcher import QueueFetcher
+from coord.workers.retired.fetcher import QueueFetcher
+from coord.workers.retired.offers import OFFERS_MAX, Offers
 from coord.workers.worker.held_job import Claim, claim_of
-from coord.workers.worker.offers import OFFERS_MAX, Offers
 
 PLACES = KeyLayout()
 AT = PLACES.queue("q")

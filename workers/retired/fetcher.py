@@ -1,20 +1,11 @@
-"""Claims jobs from the queues of a worker.
-
-Queues that may have jobs are claimed from in the committer's transactions. When a queue is found
-empty or closed, a task waits for it in line with other workers, until there is a job or this worker
-has no free slot.
-"""
+"""Claims jobs from named queues, by waiting in a line of keys for each."""
 
 import asyncio
-from collections import Counter
-from collections.abc import Callable, Collection, Container, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
-from itertools import groupby
-from operator import attrgetter
 from typing import Any
 
 import structlog
-from attrs import frozen
 
 from coord.client import ops
 from coord.client.tasks import join
@@ -23,7 +14,6 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MIN
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, TxnReply
-from coord.recipes.errors import session_ends
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
@@ -31,12 +21,11 @@ from coord.workers.jobs.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.losses import after_losses, count_unstarted
-from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.jobs.transitions import put_back
-from coord.workers.worker.held_job import Claim, HeldJob, claim_of
-from coord.workers.worker.offers import Offers
-from coord.workers.worker.queue_finder import QueueFinder
-from coord.workers.worker.settings import QUEUES_MAX, WorkerSettings
+from coord.workers.retired.offers import Offers
+from coord.workers.worker.claimer import Fetched
+from coord.workers.worker.held_job import Claim, claim_of
+from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
 RETRY_S = 0.2
@@ -49,26 +38,6 @@ CLAIM_MAX = 256
 
 FULL_S = 0.02  # a worker without a free slot for so long leaves the lines
 WITHDRAW_S = 1.0
-
-
-# Claims from one queue: in the committer's transactions, or by waiting in line.
-#
-# Each claim requires that the queue is open. It also reads which jobs of the queue are to be
-# cancelled, so that such a job is never started again.
-@frozen
-class Fetched:
-    """The result of one claim.
-
-    Attributes:
-        kvs: the claimed keys, as they are now.
-        cancels: reasons by job id, for jobs of this queue whose cancellation was requested.
-        taken: for a job that other workers had left: what it needs, and the key to delete when its
-            claim ends.
-    """
-
-    kvs: list[KeyValue]
-    cancels: dict[str, str]
-    taken: tuple[Wanted, bytes] | None = None
 
 
 class QueueFetcher:
@@ -85,31 +54,11 @@ class QueueFetcher:
         offered: Callable[[], int],
         known: Callable[[], KnownFunctions] = KnownFunctions,
         room_for_left: Callable[[], int] = int,
-        is_outranked: Callable[[], bool] = bool,
-        on_drained: Callable[[], object] = int,
     ) -> None:
-        """Prepare; nothing is sent.
-
-        Args:
-            client: connection to the store.
-            session: the session whose lease holds the claims.
-            places: the keys of the space.
-            queue: the name of the queue.
-            worker: the name of the worker.
-            room: returns the number of free slots.
-            offered: returns how many slots to offer while waiting in line.
-            known: returns the job functions that the worker can run.
-            room_for_left: returns how many jobs left by other workers may be claimed.
-            is_outranked: tells whether a queue that comes before this one may have jobs.
-            on_drained: called when no more jobs that a gate has released are found.
-        """
         self.queue = queue
         self.is_waiting = False
         """Whether the queue was empty or closed at the last claim, with no news since."""
-        self.changed = asyncio.Event()
-        """Set when `is_at_rest` may have changed."""
-        self._under_way = 0
-        self._is_doubtful = False
+        self.under_way = 0
         self._client = client
         self._at = at = places.queue(queue)
         self._cancels = places.cancels
@@ -128,7 +77,6 @@ class QueueFetcher:
         self.left = LeftJobs(
             client, session, places, queue, worker,
             known=known, room=room_for_left, expected=self._expected,
-            is_outranked=is_outranked, on_drained=on_drained,
         )  # fmt: skip
         self._line = IdleLine(
             client,
@@ -139,31 +87,6 @@ class QueueFetcher:
             room=room,
             entering=lambda: self.offers.making(offered()),
         )
-
-    @property
-    def under_way(self) -> int:
-        """Number of jobs requested by claims that are not yet answered."""
-        return self._under_way
-
-    @under_way.setter
-    def under_way(self, count: int) -> None:
-        self._under_way = count
-        self.changed.set()
-
-    @property
-    def is_holding(self) -> bool:
-        """Whether the worker holds a job of this queue."""
-        return bool(self._claimer.holding)
-
-    @property
-    def holding(self) -> int:
-        """How many jobs of this queue the worker holds."""
-        return len(self._claimer.holding)
-
-    @property
-    def is_at_rest(self) -> bool:
-        """Whether no job is held, and the committer has no claim open."""
-        return not (self.is_holding or self._under_way or self._is_doubtful)
 
     async def _put_back(self, kv: KeyValue) -> None:
         """Return a job to the queue whose claim was cancelled; no attempt is counted."""
@@ -187,7 +110,6 @@ class QueueFetcher:
             held = holding.get(claim.key)
             if held is not None and held.create_revision == claim.create_revision:
                 self._claimer.let_go(claim.key)
-        self.changed.set()
 
     def claiming(self, limit: int) -> Txn:
         """Return the claim of up to `limit` jobs, to be nested in a transaction."""
@@ -218,14 +140,11 @@ class QueueFetcher:
     def doubt(self) -> None:
         """Record that the answer to a claim was lost."""
         self._claimer.doubt()
-        self._is_doubtful = True
 
     async def recover(self) -> Fetched:
         """Return the jobs claimed by lost answers; no claim may be under way."""
         known = set(map(claim_of, self._claimer.holding.values()))
         held = await self._claimer.recover()
-        self._is_doubtful = False
-        self.changed.set()
         return Fetched([kv for kv in held if claim_of(kv) not in known], {})
 
     def unknown_to(self, known: Container[Claim]) -> list[KeyValue]:
@@ -325,178 +244,34 @@ class Fetcher:
         take: Callable[[QueueFetcher, Fetched], None],
         functions: Callable[[], KnownFunctions] = KnownFunctions,
         room_for_left: Callable[[], int] = int,
-        for_call: Callable[[str], int] = lambda queue: 0,
-        wake: Callable[[], object] = int,
     ) -> None:
-        """Prepare; nothing is sent.
-
-        Args:
-            client: connection to the store.
-            session: the session whose lease holds the claims.
-            settings: the settings of the worker.
-            known: the claims of all jobs that the worker knows it holds; always up to date.
-            free: returns the number of free slots.
-            take: called with jobs that were claimed by waiting in line.
-            functions: returns the job functions that the worker can run.
-            room_for_left: returns how many jobs left by other workers may be claimed.
-            for_call: returns how many jobs of a queue fit into one slot, as a call of a batch
-                function; 0 if each needs its own.
-            wake: called when there are more queues to claim from.
-        """
-        self._for_call = for_call
         self._session = session
         self._settings = settings
         self._known = known
         self._free = free
         self._take = take
-        self._wake = wake
-        self._client = client
-        self._functions = functions
-        self._room_for_left = room_for_left
         self._group: asyncio.TaskGroup | None = None
         self._waits: dict[QueueFetcher, asyncio.Task[dict[str, str]]] = {}
-        self._turns: Counter[int] = Counter()
-        """By rank: with one count for all, claims of other ranks could always skip one queue."""
-        self._following: dict[str, asyncio.Task[None]] = {}
-        self._leaving: dict[str, asyncio.Task[None]] = {}
-        """Tasks that claim jobs left by other workers; they end as soon as claiming stops."""
+        self._turn = 0
+        self._following: list[asyncio.Task[None]] = []
+        self._leaving: list[asyncio.Task[None]] = []
         self._closing: list[asyncio.Task[None]] = []
         self._full: asyncio.TimerHandle | None = None
-        self._finders = {
-            rank: QueueFinder(client, settings, entry, partial(self._found, rank))
-            for rank, entry in enumerate(settings.queues)
-            if is_pattern(entry)
-        }
-        self._finding: dict[str, asyncio.Task[None]] = {}
-        self._ranks = {
-            entry: rank for rank, entry in enumerate(settings.queues) if not is_pattern(entry)
-        }
-        """The queues that are served, each with the place of its name or pattern."""
-        self._sources = {queue: self._source(queue) for queue in self._ranks}
-        """The same queues, and those that are being given up."""
-        self._retiring: dict[str, asyncio.Task[None]] = {}
-        self._wanted_again: dict[str, int] = {}
-        """The ranks of queues that have got jobs while their waits were still being ended."""
-
-    @property
-    def queues(self) -> tuple[str, ...]:
-        """The queues that are served now, in order."""
-        return tuple(sorted(self._ranks, key=lambda queue: (self._ranks[queue], queue)))
-
-    @property
-    def warnings(self) -> tuple[str, ...]:
-        """A message for each pattern with more queues than can be served at a time."""
-        return tuple(finder.warning for finder in self._finders.values() if finder.warning)
-
-    def _source(self, queue: str) -> QueueFetcher:
-        return QueueFetcher(
-            client=self._client,
-            session=self._session,
-            places=self._settings.places,
-            queue=queue,
-            worker=self._settings.name,
-            room=lambda: self._widened(queue, self._free()),
-            offered=partial(self._offered, queue),
-            known=self._functions,
-            room_for_left=lambda: self._capped(queue, self._room_for_left()),
-            is_outranked=partial(self._is_outranked, queue),
-            on_drained=self._on_drained,
-        )
-
-    def _is_outranked(self, queue: str) -> bool:
-        own = self._ranks.get(queue, 0)
-        earlier = (self._sources[each] for each, rank in self._ranks.items() if rank < own)
-        have_jobs = (
-            (source.left.has_released or not source.is_waiting) and self._capped(source.queue, 1)
-            for source in earlier
-        )
-        return not self._settings.fair and any(have_jobs)
-
-    def _on_drained(self) -> None:
-        self.on_capacity()
-        self._wake()
+        self._sources = {
+            queue: QueueFetcher(
+                client, session, settings.places, queue, settings.name, free, self._offered,
+                functions, room_for_left,
+            )
+            for queue in settings.queues
+        }  # fmt: skip
 
     def open(self, group: asyncio.TaskGroup) -> None:
         """Start; all waiting is done in tasks of this group."""
         self._group = group
-        for queue, rank in self._ranks.items():
-            self._serve(queue, rank)
-        for rank, finder in self._finders.items():
-            self._start(self._finding, self._settings.queues[rank], finder.run())
-
-    def _start(
-        self, among: dict[str, asyncio.Task[None]], name: str, work: Coroutine[Any, Any, None]
-    ) -> None:
-        assert self._group is not None
-        if (task := join(self._group, work)) is not None:
-            among[name] = task
-
-    # --- queues that come and go ---
-
-    def _found(self, rank: int, added: Collection[str], dropped: Collection[str]) -> None:
-        if self._group is None:
-            return
-        for queue in dropped:
-            self._wanted_again.pop(queue, None)
-            self._ranks.pop(queue, None)
-            if queue not in self._retiring:
-                self._start(self._retiring, queue, self._retire(self._sources[queue]))
-        for queue in added:
-            if queue in self._retiring:
-                self._wanted_again[queue] = rank
-                self._sources[queue].changed.set()
-            else:
-                self._serve(queue, rank)
-        self._wake()
-
-    def _serve(self, queue: str, rank: int) -> None:
-        if queue not in self._sources:
-            self._sources[queue] = self._source(queue)
-        source = self._sources[queue]
-        source.is_waiting = False
-        self._ranks[queue] = rank
-        if queue not in self._following:
-            self._start(self._following, queue, source.offers.follow(partial(self._handed, source)))
-        self._start(self._leaving, queue, source.left.follow(partial(self._taken, source)))
-
-    async def _retire(self, source: QueueFetcher) -> None:
-        """Stop claiming from a queue; forget it after its last job, unless it is wanted again."""
-        queue = source.queue
-        await _end(self._waits.get(source), self._leaving.get(queue))
-        self._leaving.pop(queue, None)
-        await source.left.quiet()
-        await source.offers.close()
-        is_clean = False
-        while queue not in self._wanted_again and not (is_clean and source.is_at_rest):
-            if source.is_at_rest:
-                is_clean = await self._clean_up(source)
-            else:
-                source.changed.clear()
-                await source.changed.wait()
-        del self._retiring[queue]
-        if self._group is None:
-            return
-        if queue in self._wanted_again:
-            self._serve(queue, self._wanted_again.pop(queue))
-            self._wake()
-        else:
-            # A job that was handed over unheard has left a note, for which the finder looks.
-            del self._sources[queue]
-            if (following := self._following.pop(queue, None)) is not None:
-                following.cancel()
-
-    async def _clean_up(self, source: QueueFetcher) -> bool:
-        """Take what a cancelled wait may have claimed; return whether the cluster answered."""
-        try:
-            with session_ends(self._session):
-                self._take(source, await source.recover())
-        except (Unavailable, MaybeDone) as error:
-            log.warning("cannot look up claims", worker=self._settings.name, error=str(error))
-            await asyncio.sleep(RETRY_S)
-            return False
-        return True
-
-    # --- claiming ---
+        for source in self._sources.values():
+            offers, left = source.offers, source.left
+            self._following.append(group.create_task(offers.follow(partial(self._handed, source))))
+            self._leaving.append(group.create_task(left.follow(partial(self._taken, source))))
 
     def recheck_left(self) -> None:
         """Check the jobs left by other workers again: this worker's functions may have changed."""
@@ -512,105 +287,41 @@ class Fetcher:
         """Record that claims in a queue have ended."""
         self._sources[queue].on_claim_ended(*claims)
 
-    def release_ops(self, jobs: Iterable[HeldJob]) -> list[TxnOp]:
-        """Return operations for the ends of claims: slots that were offered are offered again."""
-        return [
-            step
-            for queue, some in groupby(jobs, attrgetter("id.queue"))
-            if (offers := self._sources[queue].offers).is_in_use
-            for held in some
-            for step in offers.settling(claim_of(held.kv), self._offered(queue))
-        ]
+    def freed(self, queue: str, claim: Claim) -> list[TxnOp]:
+        """Return operations for the end of a claim: a slot that was offered is offered again."""
+        return self._sources[queue].offers.settling(claim, self._offered())
 
     @property
     def is_active(self) -> bool:
         """Whether any queue may have jobs and is not being waited for."""
         return any(map(self._may_have_jobs, self._sources.values()))
 
-    def wanted(self, room: int, also: Container[str] = ()) -> list[tuple[QueueFetcher, int]]:
-        """Divide free slots among the queues that may have jobs.
-
-        Args:
-            room: number of free slots; claims under way are not yet subtracted.
-            also: queues that may have jobs although they were found empty.
-        """
+    def wanted(self, room: int) -> list[tuple[QueueFetcher, int]]:
+        """Divide free slots among the queues that may have jobs."""
         room -= sum(source.under_way for source in self._sources.values())
         if room <= 0 or self._group is None:
             return []
-        if not all(finder.has_searched for finder in self._finders.values()):
-            return []  # its queues may come first
-        active = [
-            source
-            for queue, source in self._sources.items()
-            if (self._may_have_jobs(source) or (queue in also and queue in self._ranks))
-            and self._capped(queue, 1)
-        ]
-        first = 0
-        if not self._settings.fair:
-            releasing = (queue for queue in self._ranks if self._sources[queue].left.has_released)
-            with_room = (queue for queue in releasing if self._capped(queue, 1))
-            queues = (*(source.queue for source in active), *with_room)
-            first = min((self._ranks[queue] for queue in queues), default=0)
-            active = [source for source in active if self._ranks[source.queue] == first]
-        self._turns[first] += 1
-        # Each queue with a share is an operation of the transaction.
-        room = min(room, CLAIM_MAX if len(active) <= QUEUES_MAX else QUEUES_MAX)
-        divided = shares(room, len(active), self._turns[first], fair=True)
-        return [
-            (source, self._widened(source.queue, share))
-            for source, share in zip(active, divided, strict=True)
-            if share
-        ]
-
-    def _widened(self, queue: str, slots: int) -> int:
-        """Return how many jobs of a queue to claim for some free slots."""
-        wanted = max(slots, min(CLAIM_MAX, self._for_call(queue))) if slots > 0 else slots
-        return self._capped(queue, wanted)
-
-    def _capped(self, queue: str, wanted: int) -> int:
-        """Return how many of the wanted jobs the slots of their queue allow."""
-        if (slots := self._settings.queue_slots.get(queue)) is None:
-            return wanted
-        source = self._sources[queue]
-        return max(0, min(wanted, slots - source.holding - source.under_way))
-
-    def rank(self, job: JobId) -> tuple[int, str]:
-        """Return what sorts jobs in the order in which this worker prefers them."""
-        return 0 if self._settings.fair else self._ranks.get(job.queue, 0), job.item[0]
-
-    def expect(self, queue: str) -> None:
-        """Note that a queue has just got a job, so that later queues do not get its slot."""
-        if queue in self._ranks:
-            self._sources[queue].is_waiting = False
-            if (waiting := self._waits.get(self._sources[queue])) and not waiting.cancelling():
-                waiting.cancel()
-
-    def is_drained(self, queue: str) -> bool:
-        """Tell whether a queue was empty or closed at its last claim, with no news since."""
-        return queue not in self._ranks or self._sources[queue].is_waiting
+        active = list(filter(self._may_have_jobs, self._sources.values()))
+        self._turn += 1
+        divided = shares(min(room, CLAIM_MAX), len(active), self._turn, fair=self._settings.fair)
+        return [(source, share) for source, share in zip(active, divided, strict=True) if share]
 
     def _may_have_jobs(self, source: QueueFetcher) -> bool:
-        return not source.is_waiting and source not in self._waits and source.queue in self._ranks
+        return not source.is_waiting and source not in self._waits
 
     def update_waits(self, source: QueueFetcher) -> None:
         """Wait in line for a queue if its last claim emptied it; for no queue if no slot is free.
 
         When `take` is called, the waiting task has already claimed.
         """
-        rank = self._ranks.get(source.queue)
-        if rank in self._finders:
-            self._finders[rank].record_claim(
-                source.queue, is_drained=source.is_waiting, is_used=source.is_holding
-            )
         if not source.is_waiting:
             if source in self._waits and not self._waits[source].cancelling():
                 # A newer reply says that there are jobs after all.
                 self._waits[source].cancel()
-        elif self._group is not None and source not in self._waits and rank is not None:
+        elif self._group is not None and source not in self._waits:
             waiting = join(self._group, self._wait_for(source))
             if waiting is not None:
                 self._waits[source] = waiting
-                self.on_capacity()  # it no longer outranks later queues
                 waiting.add_done_callback(partial(self._over, source))
         if self._free() <= 0 and self._full is None:
             # Most jobs end soon. Leaving the line at once would then cost transactions for nothing.
@@ -631,8 +342,7 @@ class Fetcher:
         group, self._group = self._group, None
         if self._full is not None:
             self._full.cancel()
-        for_patterns = (*self._finding.values(), *self._retiring.values())
-        await _end(*self._waits.values(), *self._leaving.values(), *for_patterns)
+        await _end(*self._waits.values(), *self._leaving)
         if group is not None:
             closing = (join(group, source.offers.close()) for source in self._sources.values())
             self._closing = [task for task in closing if task is not None]
@@ -643,7 +353,7 @@ class Fetcher:
 
     async def close(self) -> None:
         """Stop receiving; jobs handed over up to the last moment are passed to `take`."""
-        await _end(*self._closing, *self._following.values())
+        await _end(*self._closing, *self._following)
         withdrawn = (self._withdraw(source) for source in self._sources.values())
         failures = [error for error in await asyncio.gather(*withdrawn) if error]
         if failures:
@@ -659,10 +369,10 @@ class Fetcher:
             return str(error) or f"no answer for {WITHDRAW_S:g} s"
         return ""
 
-    def _offered(self, queue: str) -> int:
+    def _offered(self) -> int:
         """Return how many slots to offer to one queue: the free ones, divided among all queues."""
-        free = 0 if queue in self._settings.queue_slots else self._free()
-        return max(1, free // max(1, len(self._ranks))) if free > 0 else 0
+        free = self._free()
+        return max(1, free // max(1, len(self._sources))) if free > 0 else 0
 
     def _handed(self, source: QueueFetcher, kv: KeyValue) -> None:
         fetched = source.handed(kv)

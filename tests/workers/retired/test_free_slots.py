@@ -9,8 +9,9 @@ from coord.protocol.requests import LeaseRevoke, PutReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.transitions import HANDED_BYTES_MAX, Move, Slot, assign, enqueue, slot_of
-from coord.workers.worker.offers import assignment_key, handed, slot_key
+from coord.workers.jobs.transitions import Move, enqueue
+from coord.workers.retired.free_slots import HANDED_BYTES_MAX, Slot, assign, slot_of
+from coord.workers.retired.offers import assignment_key, handed, slot_key
 
 PLACES = KeyLayout()
 AT = PLACES.queue("q")

@@ -10,17 +10,103 @@ from collections import deque
 from collections.abc import Sequence
 from functools import lru_cache
 
+from attrs import frozen
+
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
-from coord.protocol.requests import Range, RangeReply, TxnOpReply
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, Range, RangeReply, TxnOpReply
 from coord.workers.jobs.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
-from coord.workers.jobs.transitions import Slot, slot_of
+from coord.workers.jobs.transitions import Move
 
 KNOWN_MAX = 16  # slots per queue
 QUEUES_MAX = 1000
 RELEASES_MAX = 100
+HANDED_BYTES_MAX = 64 * 1024  # the note contains the job again
+
+
+# Assigning a new job to an idle worker in the transaction that enqueues it.
+#
+# An idle worker publishes one key per free slot, under its lease. The program that enqueues a job
+# deletes one of them and creates the job's key as if that worker had claimed it. A note informs the
+# worker, and exists until the job has a verdict. This is only done if no other job is overtaken: no
+# job is ready in the queue, and the queue is open. In all other respects, the job is like one that
+# was enqueued and claimed at once.
+@frozen
+class Slot:
+    """A free slot that a worker has published.
+
+    Attributes:
+        worker: the name of the worker.
+        number: the number of the slot.
+        lease: the lease of the worker.
+        functions: hash of the job functions it knows; "" if it does not publish them.
+    """
+
+    worker: str
+    number: bytes
+    lease: int
+    functions: str = ""
+
+
+def slot_of(at: QueueKeys, kv: KeyValue) -> Slot:
+    """Return the slot that a key under `at.free` stands for."""
+    worker, _, number = kv.key.removeprefix(at.free).rpartition(b"/")
+    functions = kv.value.decode(errors="replace")
+    return Slot(worker.decode(errors="replace"), number, kv.lease, functions)
+
+
+def assign(at: QueueKeys, slot: Slot, move: Move) -> Move | None:
+    """Return the move that enqueues a job and assigns it to a slot.
+
+    If a worker is idle, the job can be assigned to it in the same transaction; no claim is needed.
+
+    It fails when `move` would fail, and if the slot is taken, a job is ready, or the queue is
+    closed.
+
+    Args:
+        at: the keys of the queue.
+        slot: the slot.
+        move: the move that enqueues the job, from `enqueue`.
+
+    Returns:
+        None if the job waits for a time or a limit first, or is too large.
+    """
+    put, *others = move.ops
+    assert isinstance(put, Put)
+    if not put.key.startswith(at.ready) or len(put.value) > HANDED_BYTES_MAX:
+        return None
+    digit = put.key.removeprefix(at.ready)
+    free = at.free_of(slot.worker) + slot.number
+    claimed = ops.put(
+        at.held_by(slot.worker) + digit,
+        put.value,
+        lease=slot.lease,
+        sequence=True,
+        claimed_from=put.key,
+    )
+    note = at.handed_to(slot.worker) + digit
+    value = slot.number + put.value
+    return Move(
+        (
+            *move.compare,
+            ops.leased(free, "==", slot.lease),
+            *_nothing_before(at),
+        ),
+        (
+            claimed,
+            *others,
+            ops.delete(free),
+            ops.put(note, value, lease=slot.lease, same_sequence=True),
+        ),
+    )
+
+
+@lru_cache(maxsize=1024)
+def _nothing_before(at: QueueKeys) -> tuple[Compare, Compare]:
+    return ops.missing(at.ready, prefix=True), ops.missing(at.shut, prefix=True)
 
 
 class FreeSlots:
