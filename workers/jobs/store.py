@@ -124,6 +124,7 @@ class JobStore:
         Raises:
             DuplicateJob: the unique key of a job with `WhenTaken.REJECT` is taken; no job of the
                 same transaction was enqueued.
+            Contended: a batch gate has waited for the end of other such calls for a minute.
             QuotaExceeded, Misuse, MaybeDone: as for `enqueue`.
         """
         return await enqueue.enqueue_many(self.site, news)
