@@ -1,6 +1,7 @@
 """Tasks of an async durable function keep their names and their order at each replay."""
 
 import asyncio
+import gc
 from typing import Any
 
 import pytest
@@ -226,3 +227,20 @@ def test_a_group_without_running_tasks_does_not_wrap_cancelled(
     """)
     releases.handle.cancel()
     assert (releases.handle.wait().state, releases.effects) == (State.CANCELLED, ["told"])
+
+
+def test_a_task_that_suspends_its_function_is_not_logged_as_a_lost_error(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    app = App()
+
+    @app.job
+    async def waiting(flow: AsyncFlow) -> None:
+        await asyncio.wait([asyncio.create_task(flow.step(object))])
+
+    with Kit(app, check_flows=False) as kit:
+        handle = waiting.enqueue()
+        kit.run()
+        assert app.flows.view(handle.id).suspension
+    gc.collect()
+    assert "never retrieved" not in caplog.text
