@@ -67,7 +67,7 @@ def cell(figures: list[float]) -> str:
 
 @click.command(help=__doc__)
 @click.argument("parts", nargs=-1, type=click.Choice(["steps", "sleepers", "chat"]))
-@click.option("--turns", type=click.IntRange(1), default=11, help="Of the steps.")
+@click.option("--turns", type=click.IntRange(1), default=7, help="Of the steps.")
 @click.option("--commit", "commits", multiple=True, help="Instead of the releases; repeatable.")
 def main(parts: tuple[str, ...], turns: int, commits: tuple[str, ...]) -> None:
     """Print a table with a column for each release."""
