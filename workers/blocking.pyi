@@ -396,8 +396,13 @@ class ScheduleStore:
         why: str = ...,
         revision: int | None = ...,
         next_period: bool = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> int:
         """Store what `change` makes of the current schedule, or of None; otherwise like `edit`."""
+    def duplicate(
+        self, name: str, new_name: str, *, by: str = ..., why: str = ..., **settings: Any
+    ) -> int:
+        """Create a copy of a schedule, without its skips and runs; return its revision."""
     def preview(self, old: Schedule | None, new: Schedule, *, next_period: bool = ...) -> Preview:
         """Return what `update` would make of a change to a valid schedule; nothing is changed."""
     def drift(self, name: str = ...) -> dict[str, Drift]:

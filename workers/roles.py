@@ -95,8 +95,8 @@ def operator(
     An order is stored under the lease of its worker, which requires the permission to write all
     keys of that lease.
 
-    With schedules, it reads everything, and only creates, edits, pauses, removes and backfills
-    those. A name that ends with "*" stands for all that begin like it.
+    With schedules, it reads everything, and only creates, edits, pauses, runs, removes and
+    backfills those. A name that ends with "*" stands for all that begin like it.
     """
     _check_no(queues)
     if not schedules:

@@ -53,6 +53,7 @@ async def find_rights(console: Console) -> Allowed:
     allowed: Allowed = {action: _may_write(rights, keys(at)) for action, keys in _ACTIONS.items()}
     if not allowed["schedules"]:
         allowed["schedules"] = sorted({*_schedules(rights, permissions, ScheduleKeys(at))}) or False
+    allowed["schedules/run"] = allowed["schedules/run"] or allowed["schedules"]  # by the steward
     if _may_write(rights, (at.queues, at.due, at.cancels, at.uniques, at.groups)):
         return allowed | dict.fromkeys(_QUEUE_ACTIONS, True)
     queues = await console.jobs.queues()

@@ -115,6 +115,11 @@ class Receipts:
         scope = place + b"http.%s." % digest(owned)
         return cls(site, scope, scope + digest(fingerprint(content) if fingerprint else content))
 
+    @staticmethod
+    def written_by(client: object) -> "Receipts | None":
+        """Return the receipts for which `once` has made a client; None for any other client."""
+        return client.receipts if isinstance(client, _ReceiptClient) else None
+
     def at(self, index: int) -> bytes:
         """Return the key of a receipt, without its id."""
         return self.prefix + b".%d/" % index
@@ -198,16 +203,16 @@ class Receipts:
 class _ReceiptClient:
     """A client that adds a receipt to the transaction that has the effect."""
 
-    _receipts: Receipts
+    receipts: Receipts
     _effect: bytes
     _summary: Callable[[bytes], bytes]
     _lease: int
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._receipts.site.client, name)
+        return getattr(self.receipts.site.client, name)
 
     async def whoami(self) -> str:  # `isinstance` with a protocol does not ask `__getattr__`
-        return await user_of(self._receipts.site.client)
+        return await user_of(self.receipts.site.client)
 
     async def txn(
         self,
@@ -215,7 +220,7 @@ class _ReceiptClient:
         success: Iterable[TxnOp] = (),
         failure: Iterable[TxnOp] = (),
     ) -> TxnReply:
-        receipts, client, steps = self._receipts, self._receipts.site.client, tuple(success)
+        receipts, client, steps = self.receipts, self.receipts.site.client, tuple(success)
         puts = (op for op in steps if isinstance(op, Put) and op.key.startswith(self._effect))
         if (put := next(puts, None)) is None:
             return await client.txn(compare, steps, failure)

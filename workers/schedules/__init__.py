@@ -3,6 +3,7 @@
 schedule, checks, keys  a schedule, its validation, and its keys
 times, calendar         the due times of a rule (no I/O)
 gaps, periods, repeats  skips and pauses until a time; edits that would send twice (no I/O)
+requested_runs          runs for a role that may not write to queues
 expiry                  deletes a schedule after its last run
 store, edits            `ScheduleStore`, and edits with their history
 listing                 a page of the schedules that match a search

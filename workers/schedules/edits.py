@@ -6,6 +6,7 @@ a schedule are numbered from 1.
 
 import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 
 import msgspec
 from attrs import evolve, frozen
@@ -138,8 +139,10 @@ class EditContext:
         spec, state = map(only, (await self.client.txn(success=reads)).replies)
         return await self._edited(name, await self._with_user(signed), (spec, state), old, new)
 
-    async def check_storable(self, old: Schedule | None, new: Schedule) -> None:
-        """Check a valid schedule against the clock and the cluster.
+    async def check_storable(
+        self, old: Schedule | None, new: Schedule, warn: Callable[[str], object] | None = None
+    ) -> None:
+        """Check a valid schedule against the clock and the cluster; `warn` replaces the log.
 
         Raises:
             Misuse: its rule is new, and never due.
@@ -159,7 +162,7 @@ class EditContext:
                 Feature.PUSHES, f"a schedule with {min(uses)}"
             )
         for warning in await self.warnings(old, new):
-            log.warning("schedule %s: %s", new.name, warning)
+            (warn or partial(log.warning, "schedule %s: %s", new.name))(warning)
 
     async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:
         """Return what an edit would send against the likely intention of its author."""

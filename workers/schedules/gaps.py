@@ -86,6 +86,12 @@ def pausing_until(schedule: Schedule, until_unix_ms: int, now_unix_ms: int) -> S
     return adding(resumed, Gap("pause", now_unix_ms + 1, until_unix_ms - 1), now_unix_ms)
 
 
+def copy_of(schedule: Schedule, now_unix_ms: int) -> Schedule:
+    """Return what a duplicate begins with: no gaps, and paused if the original is in any way."""
+    is_paused = schedule.paused or paused_until(schedule.rule, now_unix_ms) is not None
+    return replace(schedule, rule=with_gaps(schedule.rule, ()), paused=is_paused)
+
+
 def adding(schedule: Schedule, gap: Gap, now_unix_ms: int) -> Schedule:
     """Return a schedule with one more gap, and without the oldest ones."""
     past = [each for each in gaps_of(schedule.rule) if each.last_unix_ms < now_unix_ms]

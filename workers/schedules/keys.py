@@ -8,6 +8,7 @@ schedule/backfill/NAME       past due times to fire again                value: 
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
 receipt/@schedule/NAME/...   the idempotency key of a request, under a lease
+receipt/@schedule/NAME/request.ID   a run for the steward to start       value: RunRequest
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 

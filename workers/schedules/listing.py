@@ -9,6 +9,7 @@ from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.site import Site
+from coord.workers.schedules.gaps import paused_until
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import Schedule, ScheduleState, decode
@@ -36,7 +37,8 @@ async def find_matches(
         counted = await client.get(at.specs, prefix=True, count_only=True)
         return Matches(page.kvs, counted.count, page.more)
     stored, _ = await read_all(client, at.specs, prefix=True)
-    found = [kv for kv in stored.values() if _matches(kv, words, paused)]
+    now_unix_ms = site.timer.now_unix_ms()
+    found = [kv for kv in stored.values() if _matches(kv, words, paused, now_unix_ms)]
     rest = [kv for kv in found if kv.key >= start]
     return Matches(rest[:limit], len(found), len(rest) > limit)
 
@@ -50,13 +52,16 @@ async def last_run(site: Site, schedule: Schedule, state: ScheduleState) -> RunR
     return next(iter(await read_runs(site, schedule, firings[-1:])), None)
 
 
-def _matches(kv: KeyValue, words: Sequence[str], paused: bool | None) -> bool:
+def _matches(kv: KeyValue, words: Sequence[str], paused: bool | None, now_unix_ms: int) -> bool:
     schedule = decode(kv.value, Schedule)
-    if schedule is None or paused not in (None, schedule.paused):
+    if schedule is None:
+        return False
+    if paused not in (None, schedule.paused or bool(paused_until(schedule.rule, now_unix_ms))):
         return False
     text = _searched_text(schedule).casefold()
     return all(word in text for word in words)
 
 
 def _searched_text(schedule: Schedule) -> str:
-    return " ".join((schedule.name, schedule.runs, schedule.queue, *schedule.job.tags))
+    texts = (schedule.name, schedule.title, schedule.description)
+    return " ".join((*texts, schedule.runs, schedule.queue, *schedule.job.tags))

@@ -48,6 +48,7 @@ from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_sc
 from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
 from coord.workers.schedules.owed import requested
 from coord.workers.schedules.repairs import Repairs, continuing
+from coord.workers.schedules.requested_runs import request_run
 from coord.workers.schedules.runs import read_firings, read_runs
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -156,7 +157,14 @@ async def run(
         retry = await continuing(site, schedule, fire.continues) if fire.continues else None
         move = run_now(desk.places, known, now, overlap=overlap, fire=fire, retry=retry)
         previous = ops.get(prefix, prefix=True, limit=1)
-        reply = await desk.client.txn(move.compare, move.ops, [previous])
+        try:
+            reply = await desk.client.txn(move.compare, move.ops, [previous])
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED or retry is not None:
+                raise
+            if (started := await _run_by_steward(site, known, fire, overlap=overlap)) is None:
+                continue
+            return started
         answer = reply.replies[0]
         if isinstance(answer, PutReply):
             if due is None:
@@ -169,6 +177,14 @@ async def run(
         if job_id is not None and not overlap:
             raise NotEnded(name, job_id)
     raise Contended
+
+
+async def _run_by_steward(
+    site: Site, known: ScheduleSnapshot, fire: Interval, *, overlap: bool
+) -> StartedId | None:
+    if known.standing and not overlap and known.schedule.overlap is not Overlap.ALLOW:
+        raise NotEnded(known.schedule.name, known.standing)
+    return await request_run(site, known, fire, overlap=overlap)
 
 
 async def _record_of(

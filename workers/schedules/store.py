@@ -241,10 +241,12 @@ class ScheduleStore:
         why: str = "",
         revision: int | None = None,
         next_period: bool = False,
+        warn: Callable[[str], object] | None = None,
     ) -> int:
         """Store what `change` makes of the current schedule, or of None; otherwise like `edit`.
 
         Without `revision`, it is called again after a concurrent edit, so that both take effect.
+        `warn` gets the warnings of `preview`, which are otherwise logged.
         """
         for _ in range(TRIES_MAX):
             old, read_at = await self._desk.read(name)
@@ -252,10 +254,26 @@ class ScheduleStore:
                 raise ScheduleChanged(name, read_at)
             check_schedule(new := change(old))
             new = await self._as_stored(old, new, next_period=next_period)
-            await self._desk.check_storable(old, new)
+            await self._desk.check_storable(old, new, warn)
             with suppress(ScheduleChanged):
                 return await self._desk.put(name, EditAuthor("set", by, why), new, read_at)
         raise Contended
+
+    async def duplicate(
+        self, name: str, new_name: str, *, by: str = "", why: str = "", **settings: Any
+    ) -> int:
+        """Create a copy of a schedule, without its skips and runs; return its revision.
+
+        `settings` are changes to the copy, as for `edit`. It is paused if the original is.
+
+        Raises:
+            UnknownSchedule: there is no schedule `name`.
+            ScheduleChanged: there already is a schedule `new_name`.
+        """
+        like = gaps.copy_of((await self.find(name)).schedule, self.timer.now_unix_ms())
+        changes = with_entries(like, checked_settings(settings), ())
+        new = with_settings(new_name, like, changes, await self._catalog())
+        return await self.update(new_name, lambda _: new, by=by, why=why, revision=0)
 
     async def preview(
         self, old: Schedule | None, new: Schedule, *, next_period: bool = False
@@ -681,8 +699,8 @@ class ScheduleStore:
         """Return a page of schedules by name, each with its last run.
 
         Args:
-            text: words that a schedule must all have in its name, function, queue or tags; case is
-                ignored.
+            text: words that a schedule must all have in its name, title, description, function,
+                queue or tags; case is ignored.
             paused: only those that are paused, or only the others; None for all.
             after: the `after` of the previous page.
             limit: how many a page has at most.

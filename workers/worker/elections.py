@@ -17,6 +17,7 @@ from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.quotas.chore import QuotaChore
 from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.schedules.deadlines import DeadlineChore
+from coord.workers.schedules.requested_runs import RunRequestChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.spawns import SpawnChore
@@ -79,5 +80,6 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         PipelineChore(timer, retry_children),
         ScheduleChore(timer),
         DeadlineChore(timer),
+        RunRequestChore(timer),
         QuotaChore(timer),
     )

@@ -14,6 +14,7 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.app import json_form
 from coord.workers.schedules.checks import check_schedule
+from coord.workers.schedules.gaps import copy_of
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import dues, iso
@@ -26,6 +27,7 @@ SHOWN = 5
 @click.argument("name")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @schedule_options
+@click.option("--like", metavar="NAME", help="Begin a new schedule with the settings of this one.")
 @click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
 @click.option(
     "--next-period",
@@ -44,6 +46,7 @@ async def set_(
     arguments: Sequence[str],
     app: str | None,
     checks: bool,
+    like: str | None,
     dry_run: bool,
     next_period: bool,
     only_known: bool,
@@ -65,12 +68,16 @@ async def set_(
         coord schedule set nightly --cron '0 3 * * *' --pipeline nightly.yaml
     """
     found = await store.get(name)
+    base = old = found.schedule if found else None
+    if like is not None:
+        if old is not None:
+            raise click.UsageError(f"--like is for a new schedule, and there already is {name}")
+        base = copy_of((await store.find(like)).schedule, store.timer.now_unix_ms())
     async with using_catalog(store.client, store.places.space, checks=checks) as catalog:
         said = Said(name, app, arguments, options, catalog)
-        schedule = said.schedule(found.schedule if found else None)
+        schedule = said.schedule(base)
     if dry_run:
         check_schedule(schedule)
-        old = found.schedule if found else None
         preview = await store.preview(old, schedule, next_period=next_period)
         for warning in preview.warnings:
             click.echo(f"warning: {warning}", err=True)

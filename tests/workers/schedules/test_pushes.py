@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from coord.errors import Misuse, Refused
 from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 from coord.workers import App, Kit
+from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.job import DAY_MS, Job
 from coord.workers.schedules.calendar import Calendar
@@ -187,6 +188,29 @@ async def test_a_schedule_expires_with_all_its_keys_after_its_last_run(
     await world.advance(DAY_MS, HOUR_MS)
     keys = [kv.key for kv in (await world.client.get(PLACES.space, prefix=True)).kvs]
     assert [key for key in keys if b"/s/" in key + b"/"] == []
+
+
+@in_world
+async def test_an_operator_deletes_what_has_expired(world: ScheduleWorld) -> None:
+    await started(world, rule=Once(parse_time("2026-11-22T12:00")), forget_after_ms=DAY_MS)
+    await world.advance_to("2026-11-22T12:00")
+    await world.complete()
+    await world.kill_all()
+    assert await world.schedules.expire() == ()
+    await world.advance(DAY_MS)
+    assert await world.schedules.expire() == ("s",)
+    assert await world.schedules.history("s") == ()
+
+
+@in_world
+async def test_a_duplicate_has_the_settings_but_not_the_skips(world: ScheduleWorld) -> None:
+    await started(world, priority=9)
+    await world.schedules.skip("s")
+    await world.schedules.duplicate("s", "t", title="Twin")
+    twin = (await world.schedules.find("t")).schedule
+    assert twin.says_the_same(replace(NOON, name="t", priority=9, title="Twin"))
+    with pytest.raises(ScheduleChanged):
+        await world.schedules.duplicate("s", "t")
 
 
 @in_world

@@ -42,6 +42,7 @@ from coord.workers.jobs.run_info import RunStatus
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.edits import there, version_before
+from coord.workers.schedules.gaps import copy_of
 from coord.workers.schedules.listing import PAGE_SCHEDULES
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
@@ -69,28 +70,36 @@ NEXT_TIMES = 10
 PAGE_SCHEDULES_MAX = 100
 NAMES_MAX = 1_000
 Name = Annotated[str, msgspec.Meta(description="The name of a schedule.", examples=["nightly"])]
-ManyAction = Literal["pause", "resume", "remove", "run"]
+ManyAction = Literal["pause", "resume", "remove", "run", "skip"]
 RUN = {
     **{"id": str, "due": datetime, "due_text": str, "state": RunStatus, "error": str},
     **{"number": int, "cause": str, "fired_unix_ms": int, "ended_unix_ms": int},
 }
 _ROW = {
     **{"name": str, "revision": int, "runs": str, "queue": str, "paused": bool},
+    **{"title": str, "paused_until_unix_ms": int | None, "skips_unix_ms": list[int]},
     **{"rule_text": str, "rule_words": str, "zone": str, "next_unix_ms": int | None},
     **{"note": str, "edited_by": str, "edited_unix_ms": int, "declared": JsonObject | None},
     **{"firings": int, "skipped": int, "missed": int, "last_run": (RUN, None)},
 }
+_COPIED = dict.fromkeys(("job", "args", "params"))  # named in the preview of a copy
 _NEXT = [{"unix_ms": int, "there": str, "zone": str}]
 _SIDE = {"rule_words": str, "next": _NEXT}
 _DETAILS = {
     **{"name": str, "removed": bool, "history": list[JsonObject], "declared": JsonObject | None},
     **{"revision?": int, "job?": JsonObject, "rule?": JsonObject, "paused?": bool, "next?": _NEXT},
     **{"state?": JsonObject, "fired?": list[JsonObject], "unended?": str | None, "undo_to?": int},
+    **{"title?": str, "description?": str, "forget_after_ms?": int},
+    **{"paused_until_unix_ms?": int | None, "skips_unix_ms?": list[int]},
 }
 _PREVIEW = {
     **{"before": (_SIDE, None), "after": _SIDE, "warnings": list[str]},
     **{"changes": [{"setting": str, "before?": Any, "after?": Any}]},
-    **{"zone": str, "month": str, "days": JsonObject},
+    **{"zone": str, "month": str, "days": JsonObject, "repeats_in": str},
+}
+_SIGNATURE = {
+    **{"names": list[str], "parameters": list[JsonObject], "schema": JsonObject | None},
+    **{"queue": str, "is_encrypted": bool, "now_unix_ms": int},
 }
 
 
@@ -106,22 +115,47 @@ class ReasonAndRevision(Reason, frozen=True):
     revision: int | None = None
 
 
+class Pause(ReasonAndRevision, frozen=True):
+    """With `until`, a time or day in the schedule's zone unless it has an offset, it ends then."""
+
+    until: str | None = None
+
+
+class Skip(Reason, frozen=True):
+    """`due` is the due time to leave out, or its day; by default, the next one."""
+
+    due: str | None = None
+
+
 class NewSchedule(Body, frozen=True):
-    """A schedule. It needs a `job` or a `pipeline`, and one of `cron`, `every` and `at`."""
+    """A schedule. It needs a `job` or a `pipeline`, and one of `cron`, `every` and `at`.
+
+    With `like`, it is a copy of that schedule, and `settings` and `unset` change it as in an edit.
+    """
 
     name: Name
     settings: Settings
     why: str = ""
+    like: str = ""
+    unset: tuple[str, ...] = ()
 
 
 class ScheduleEdit(ReasonAndRevision, frozen=True):
     """The settings to change. Entries of `args`, `params` and `headers` are added to the others.
 
-    `unset` has the names of arguments to delete, or entries such as "params.region".
+    `unset` has the names of arguments to delete, or entries such as "params.region". With
+    `next_period`, new times repeat no run of today, or of this week or month.
     """
 
     settings: Settings = msgspec.field(default_factory=dict)
     unset: tuple[str, ...] = ()
+    next_period: bool = False
+
+
+class PreviewedEdit(ScheduleEdit, frozen=True):
+    """An edit or a new schedule; `like` is as for a new one."""
+
+    like: str = ""
 
 
 class UndoEdit(ReasonAndRevision, frozen=True):
@@ -144,11 +178,12 @@ class NewRun(Body, frozen=True):
 
 
 class ManySchedules(Body, frozen=True):
-    """One action for many schedules."""
+    """One action for many schedules; `until` is for a pause."""
 
     action: ManyAction
     names: Annotated[list[Name], msgspec.Meta(max_length=NAMES_MAX)]
     why: str = ""
+    until: str | None = None
 
 
 class Edited(msgspec.Struct):
@@ -321,11 +356,15 @@ async def create_schedule(
     request: Request, body: NewSchedule, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
     """Create a schedule, unless there is one of this name."""
+    like, edit = (
+        await _copy(request, body.like),
+        ScheduleEdit(settings=body.settings, unset=body.unset),
+    )
 
     def change(old: Schedule | None, catalog: Catalog) -> Schedule:
         if old is not None:
             raise Refused(f"there is already a schedule {body.name!r}")
-        return _changed(body.name, None, catalog, ScheduleEdit(settings=body.settings))
+        return _changed(body.name, like, catalog, edit)
 
     return await _update(request, body.name, body, idempotency_key, change)
 
@@ -344,19 +383,37 @@ async def edit_schedule(
 
 @operation("POST /schedules/{name}/preview", answer=_PREVIEW)
 async def preview_schedule(
-    request: Request, name: Name, body: ScheduleEdit, month: str = ""
+    request: Request, name: Name, body: PreviewedEdit, month: str = ""
 ) -> JsonObject:
     """Return what an edit or a new schedule would change, and the due times in a `month`."""
-    return await _preview(request, name, body, month)
+    return await _preview(request, name, body, month, await _copy(request, body.like))
 
 
 @operation("POST /schedules/{name}/pause", released=True)
 async def pause_schedule(
-    request: Request, name: Name, body: ReasonAndRevision, idempotency_key: IdempotencyKey = ""
+    request: Request, name: Name, body: Pause, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
     """Stop a schedule until it is resumed, whatever its revision is."""
-    signed = _signed(request, body)
+    signed = _signed(request, body, until=body.until)
     return await _edit(request, name, body, idempotency_key, lambda it: it.pause(name, **signed))
+
+
+@operation("POST /schedules/{name}/skip")
+async def skip_due_time(
+    request: Request, name: Name, body: Skip, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Leave out one due time. Without `due` or an Idempotency-Key, a repetition skips one more."""
+    signed = _signed(request, body, due=body.due)
+    return await _edit(request, name, body, idempotency_key, lambda it: it.skip(name, **signed))
+
+
+@operation("POST /schedules/{name}/unskip")
+async def take_back_skips(
+    request: Request, name: Name, body: Reason, idempotency_key: IdempotencyKey = ""
+) -> Edited:
+    """Let a schedule run at the coming due times that were skipped."""
+    signed = _signed(request, body)
+    return await _edit(request, name, body, idempotency_key, lambda it: it.unskip(name, **signed))
 
 
 @operation("POST /schedules/{name}/resume", released=True)
@@ -401,12 +458,15 @@ async def run_schedule(
 async def change_schedules(
     request: Request, body: ManySchedules, idempotency_key: IdempotencyKey = ""
 ) -> ManyOutcomes:
-    """Pause, resume, remove or run many schedules; one that fails does not stop the others.
+    """Pause, resume, skip, remove or run many schedules; one that fails does not stop the others.
 
     A repetition with the same Idempotency-Key acts only on those that were not changed yet.
     """
+    if body.until is not None and body.action != "pause":
+        raise Misuse("until needs the action pause", ErrorCode.INVALID_OPTION)
     single, single_body = {
-        "pause": (pause_schedule, ReasonAndRevision(body.why)),
+        "pause": (pause_schedule, Pause(body.why, until=body.until)),
+        "skip": (skip_due_time, Skip(body.why)),
         "resume": (resume_schedule, ReasonAndRevision(body.why)),
         "remove": (remove_schedule, ReasonAndRevision(body.why)),
         "run": (run_schedule, NewRun()),
@@ -428,15 +488,17 @@ async def change_schedules(
     return ManyOutcomes(done, list(filter(None, failures)))
 
 
-@operation(
-    "GET /signature", released=True, answer={"names": list[str], "parameters": list[JsonObject]}
-)
+@operation("GET /signature", released=True, answer=_SIGNATURE)
 async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
-    """Return the names of all known functions, and the parameters of the one named `job`."""
+    """Return the names of all known functions, and the JSON Schema and queue of `job`."""
     catalog, app = await catalog_of(request), request.app.state.application
     names = {name for release in catalog.published for name in release.functions}
-    signature = catalog.signature(job)
+    signature, options = catalog.signature(job), catalog.options(job)
     return {
+        "schema": catalog.schema(job),
+        "queue": options.queue if options else "",
+        "is_encrypted": catalog.encrypts(job),
+        "now_unix_ms": console_of(request).jobs.site.timer.now_unix_ms(),
         "names": sorted(names.union(app.names if app else ())),
         "parameters": [
             {
@@ -473,7 +535,7 @@ async def set_schedule(
 @adapter("POST /schedules/{name}/preview")
 async def preview_edit(request: Request, name: Name, body: JsonObject, month: str = "") -> object:
     """Return what `set` would change for the same body."""
-    return await _preview(request, name, _as_edit(body), month, all_args=True)
+    return await _preview(request, name, _as_edit(body), month, None, all_args=True)
 
 
 @adapter("POST /schedules/{name}/run")
@@ -488,7 +550,10 @@ def _as_edit(body: JsonObject) -> ScheduleEdit:
     """Return the edit for a released body, which has the settings beside the other fields."""
     given = dict(body)
     try:
-        own = {each: given.pop(each) for each in given.keys() & {"revision", "why", "unset"}}
+        own = {
+            each: given.pop(each)
+            for each in given.keys() & {"revision", "why", "unset", "next_period"}
+        }
         options = from_data(given.pop("options", {}), dict[str, Any])
         return replace(from_data(own, ScheduleEdit), settings=given | options)
     except msgspec.ValidationError as error:
@@ -497,6 +562,11 @@ def _as_edit(body: JsonObject) -> ScheduleEdit:
 
 def _signed(request: Request, body: Reason | NewSchedule, **more: Any) -> dict[str, Any]:
     return {"by": console_of(request).user, "why": body.why, **more}
+
+
+async def _copy(request: Request, like: str) -> Schedule | None:
+    store = console_of(request).schedules
+    return copy_of((await store.find(like)).schedule, store.timer.now_unix_ms()) if like else None
 
 
 async def _edit(
@@ -530,14 +600,28 @@ async def _update(
 ) -> Edited:
     catalog, signed = await catalog_of(request), _signed(request, body, revision=revision)
 
+    next_period = isinstance(body, ScheduleEdit) and body.next_period
+
     def update(store: ScheduleStore) -> Awaitable[int]:
-        return store.update(name, lambda old: change(old, catalog), **signed)
+        return store.update(
+            name,
+            lambda old: change(old, catalog),
+            next_period=next_period,
+            warn=catalog.warnings.add,
+            **signed,
+        )
 
     return replace(await _edit(request, name, body, key, update), warnings=sorted(catalog.warnings))
 
 
 async def _preview(
-    request: Request, name: str, edit: ScheduleEdit, month: str, *, all_args: bool = False
+    request: Request,
+    name: str,
+    edit: ScheduleEdit,
+    month: str,
+    like: Schedule | None,
+    *,
+    all_args: bool = False,
 ) -> JsonObject:
     console = console_of(request)
     listed = await console.schedules.get(name)
@@ -545,14 +629,16 @@ async def _preview(
     if edit.revision not in (None, revision):
         raise ScheduleChanged(name, revision)
     catalog = await catalog_of(request) if edit.settings or edit.unset else Catalog()
-    check_schedule(new := _changed(name, old, catalog, edit, all_args=all_args))
-    new, now_unix_ms = as_meant(new), console.schedules.timer.now_unix_ms()
+    check_schedule(new := _changed(name, old or like, catalog, edit, all_args=all_args))
+    preview = await console.schedules.preview(old, new, next_period=edit.next_period)
+    new, now_unix_ms = preview.schedule, console.schedules.timer.now_unix_ms()
     days = month_of(month, new.rule.zone, now_unix_ms)
     return {
         "before": old and {"rule_words": rule_words(old.rule), "next": _next(console, old)},
         "after": {"rule_words": rule_words(new.rule), "next": _next(console, new)},
-        "changes": _differences(old, new, edit.settings),
-        "warnings": sorted(catalog.warnings),
+        "changes": _differences(old, new, (_COPIED if like else {}) | edit.settings),
+        "warnings": [*preview.warnings, *sorted(catalog.warnings)],
+        "repeats_in": preview.repeats_in,
         "zone": new.rule.zone,
         "month": days[0].month,
         "days": due_days(new.rule, days, now_unix_ms),
@@ -562,10 +648,11 @@ async def _preview(
 def _row(summary: Summary) -> JsonObject:
     listed, run = summary.listed, summary.last_run
     schedule, state = listed.schedule, listed.state
-    own = ("name", "runs", "queue", "paused", "note", "edited_by", "edited_unix_ms")
+    own = ("name", "title", "runs", "queue", "paused", "note", "edited_by", "edited_unix_ms")
     return {
         **{each: getattr(schedule, each) for each in own},
         **{"revision": listed.revision, "next_unix_ms": listed.next_unix_ms},
+        **{each: getattr(listed, each) for each in ("paused_until_unix_ms", "skips_unix_ms")},
         **{"rule_text": rule_text(schedule.rule), "rule_words": rule_words(schedule.rule)},
         **{"firings": state.firings, "skipped": state.skipped, "missed": state.missed},
         **{"zone": schedule.rule.zone, "last_run": run and record_json(run)},
@@ -591,7 +678,7 @@ def _differences(
 def _entries(schedule: Schedule) -> dict[str, Any]:
     """Return the settings of a schedule, with each argument by itself as "args.NAME"."""
     settings: dict[str, Any] = json_form.as_json(settings_of(schedule))
-    del settings["days_off"]  # follows from `holidays`
+    del settings["days_off"], settings["gaps"]  # they show in the due times
     for name in MAPPINGS:
         settings |= {f"{name}.{key}": each for key, each in settings.pop(name, {}).items()}
     return settings

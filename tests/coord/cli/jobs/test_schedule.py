@@ -274,3 +274,18 @@ def test_a_schedule_changes_between_a_job_and_a_pipeline(
     assert f"not ended {made}" in schedule("show", "report").stdout
     assert "nightly (stages load;" in schedule("history", "report").stdout
     assert schedule.json("set", "report", *JOB)["pipeline"] is None
+
+
+def test_a_schedule_is_titled_skipped_paused_until_and_copied(schedule: Schedules) -> None:
+    first = schedule.json(*SET, *JOB, "--title", "早报", "--forget-after", "7d")["next_unix_ms"]
+    assert "report skips 20" in schedule("skip", "report").stdout
+    assert schedule.json("show", "report")["skips_unix_ms"] == [first]
+    schedule.json("skip", "report", "--clear")
+    assert schedule.json("show", "report")["next_unix_ms"] == first
+    schedule.json("pause", "report", "--until", "2100-01-01")
+    assert "(paused until 2100-01-01T00:00:00+01:00)  早报" in schedule("list").stdout
+    assert "paused until 2100" in schedule("history", "report").stdout
+    copy = schedule.json("set", "copy", "--like", "report", "to=bob")
+    assert (copy["title"], copy["paused"], copy["forget_after_ms"]) == ("早报", True, 604_800_000)
+    assert copy["job"]["args"] == {"to": "bob", "pages": [1, 2]}
+    assert schedule("set", "copy", "--like", "report").exit_code == 2

@@ -1,0 +1,124 @@
+"""A role for some schedules sends a test through the steward, and gains no other right."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import msgspec
+import pytest
+
+import coord
+import coord.aio
+from coord.errors import Refused, Unavailable
+from coord.recipes.parts.timer import WallTimer
+from coord.simulation.cluster.users import user_ops, users_on
+from coord.simulation.jobs.harness.steward_term import new_term
+from coord.testing.local_cluster import started_cluster
+from coord.workers import Cron, Job, Schedule, roles
+from coord.workers.errors import NotEnded
+from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.store import JobStore
+from coord.workers.schedules import requested_runs
+from coord.workers.schedules.requested_runs import RunRequest, RunRequestChore
+from coord.workers.schedules.store import ScheduleStore
+
+pytestmark = [pytest.mark.integration, pytest.mark.long]
+GOLDEN = Path(__file__).parents[2] / "golden" / "run-request-1.json"
+ROLES = {
+    "mia": roles.operator(b"coord/", (), ["push-*"]),
+    "operator": roles.operator(b"coord/"),
+    "worker": roles.worker(b"coord/"),
+    "signaller": roles.signaller(b"coord/"),
+}
+
+
+@pytest.fixture(scope="module")
+def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with started_cluster(tmp_path_factory.mktemp("requests"), nodes=1) as cluster:
+        with coord.connect(cluster.endpoints) as client:
+            people = (op for name, role in ROLES.items() for op in user_ops(name, name, *role))
+            request = users_on(0, *people)
+            assert client.txn(request.compare, request.success).succeeded
+        yield cluster.endpoints
+
+
+@asynccontextmanager
+async def acting(endpoints: str, user: str, *new: str) -> AsyncIterator[ScheduleStore]:
+    async with coord.aio.connect(endpoints, user=user, password=user) as client:
+        store = ScheduleStore(client)
+        for name in new:
+            await store.set(Schedule(name, Job("push"), Cron("0 9 1 1 *"), params={"to": "all"}))
+        yield store
+
+
+@asynccontextmanager
+async def steward(endpoints: str) -> AsyncIterator[None]:
+    async with coord.aio.connect(endpoints, user="worker", password="worker") as client:
+        term = await new_term(client, KeyLayout())
+        chore = asyncio.create_task(RunRequestChore(WallTimer()).run(term))
+        yield
+        assert not chore.done()
+        chore.cancel()
+        await asyncio.wait((chore,))
+
+
+def test_the_role_runs_its_own_schedules_once_and_nothing_else(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "operator", "payout"),
+            acting(endpoints, "mia", "push-a") as store,
+        ):
+            first = await store.run("push-a", params={"to": "me"}, idempotency_key="k")
+            assert await store.run("push-a", params={"to": "me"}, idempotency_key="k") == first
+            with pytest.raises(NotEnded):
+                await store.run("push-a")
+            second = await store.run("push-a", overlap=True)
+            fired = await store.firings("push-a")
+            assert [(it.job_id, it.firing.params) for it in fired] == [
+                (first, {"to": "me"}),
+                (second, {}),
+            ]
+            with pytest.raises(Refused, match=r"may not|permission"):
+                await store.run("payout")
+            with pytest.raises(Refused, match=r"may not|permission"):
+                await JobStore(store.client).enqueue("default", Job("push"))  # type: ignore[arg-type]
+
+    asyncio.run(work())
+
+
+def test_a_request_counts_only_from_an_editor_of_the_schedule(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "mia", "push-b", "push-c") as store,
+            acting(endpoints, "signaller") as other,
+        ):
+            key = store.places.receipts_of("push-b") + b"request.1"
+            await other.client.put(key, GOLDEN.read_bytes())
+            await store.run("push-c")  # requests are answered in order
+            assert await store.firings("push-b") == ()
+            assert not (await store.client.get(key)).kvs
+
+    asyncio.run(work())
+
+
+def test_without_a_steward_the_request_is_withdrawn(
+    endpoints: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def work() -> None:
+        async with acting(endpoints, "mia", "push-d") as store:
+            with pytest.raises(Unavailable, match="nothing was done"):
+                await store.run("push-d")
+            assert not (await store.client.get(store.places.receipts_of("push-d"), prefix=True)).kvs
+
+    monkeypatch.setattr(requested_runs, "ANSWER_S", 0.05)
+    asyncio.run(work())
+
+
+def test_a_request_is_read_as_it_was_written() -> None:
+    assert msgspec.json.decode(GOLDEN.read_bytes(), type=RunRequest) == RunRequest(
+        Interval(5, Cause.RUN, params={"to": "me"}), True, "http.a.", "http.a.b"
+    )

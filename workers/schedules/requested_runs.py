@@ -1,0 +1,136 @@
+"""Runs that the steward starts for a user who may edit a schedule, but not write to queues.
+
+The user writes a request, and in the same transaction the unchanged state of the schedule. The
+steward acts only while both have that revision. So the request is known to come from an editor of
+this schedule, and what it starts is what that editor has seen. It always deletes the request. A run
+leaves a receipt, from which the user learns its id.
+"""
+
+import asyncio
+import secrets
+
+import msgspec
+import structlog
+
+from coord.client import ops
+from coord.errors import MaybeDone, Misuse, NotDone, Refused, Unavailable
+from coord.protocol.model import EventKind, KeyValue
+from coord.recipes.errors import NotLeader
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import next_batch, only
+from coord.recipes.parts.timer import Timer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.intervals import Cause, Interval, StartedId, started_id
+from coord.workers.jobs.receipts import Receipts, created_id
+from coord.workers.jobs.site import Site
+from coord.workers.schedules.firing import ScheduleSnapshot, read_schedule, run_now, unchanged
+from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.stored_form import encode_state
+from coord.workers.steward.chore import Tenure
+
+ANSWER_S = 10.0
+KEPT_MS = 30_000  # then the request of a program that has crashed is gone
+_MARK = b"request."
+
+log = structlog.get_logger("schedules")
+
+
+class RunRequest(msgspec.Struct, frozen=True):
+    """A run to start. `scope` and `prefix` are those of its receipt, below the schedule's place."""
+
+    interval: Interval
+    overlap: bool
+    scope: str
+    prefix: str
+
+
+async def request_run(
+    site: Site, known: ScheduleSnapshot, interval: Interval, *, overlap: bool
+) -> StartedId | None:
+    """Let the steward start a run; return its id, or None if the schedule has changed meanwhile.
+
+    Raises:
+        Refused: the user may not edit the schedule, or a worker of an older version is running.
+        Unavailable: no steward has answered; nothing was started.
+        MaybeDone: the answer is unknown.
+    """
+    assert known.state is not None
+    client, at, name = site.client, ScheduleKeys(site.places), known.schedule.name
+    place, token = at.receipts_of(name), secrets.token_hex(16)
+    receipts = Receipts.written_by(client) or Receipts.of(site, place, ("", "run", token), None)
+    scope, prefix = (it.removeprefix(place).decode() for it in (receipts.scope, receipts.prefix))
+    key, value = place + _MARK + token.encode(), RunRequest(interval, overlap, scope, prefix)
+    await Features(client, site.places).require(Feature.PUSHES, "a run by this role")
+    steps = [
+        ops.put(key, msgspec.json.encode(value), lease=await site.leases.lease_for(KEPT_MS)),
+        ops.put(at.state(name), known.state_value or encode_state(known.state)),
+    ]
+    if not (sent := await client.txn(unchanged(at, known), steps)).succeeded:
+        return None
+    try:
+        is_answered = await _await_deletion(client, key, sent.revision)
+        receipt = only(await client.get(receipts.at(0), prefix=True, limit=1))
+    except NotDone as error:
+        raise MaybeDone(f"the run was requested, and then: {error}") from error
+    if receipt is None and not is_answered:
+        raise Unavailable("no worker has started the run for this role; nothing was done")
+    return None if receipt is None else started_id(created_id(receipt))
+
+
+async def _await_deletion(client: JobClient, key: bytes, revision: int) -> bool:
+    """Return whether the steward has deleted a request; if not, it is withdrawn."""
+    try:
+        async with asyncio.timeout(ANSWER_S), client.watch(key, start_revision=revision + 1) as it:
+            while not (await next_batch(it)).events:
+                pass
+    except TimeoutError:
+        return not (await client.txn([ops.exists(key)], [ops.delete(key)])).succeeded
+    return True
+
+
+class RunRequestChore:
+    """Starts the requested runs."""
+
+    name = "requested runs"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+
+    async def run(self, term: Tenure) -> None:
+        """Answer requests until cancelled."""
+        site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
+        async with Mirror(term.client, ScheduleKeys(term.places).receipts) as mirror:
+            written = list(mirror.keys.values())
+            while True:
+                for kv in written:
+                    await _answer(term, site, kv)
+                written = [it.kv for it in await mirror.change() if it.kind is EventKind.PUT]
+
+
+async def _answer(term: Tenure, site: Site, kv: KeyValue) -> None:
+    name, _, rest = kv.key.removeprefix(ScheduleKeys(site.places).receipts).partition(b"/")
+    if not rest.startswith(_MARK):
+        return
+    try:
+        await _start(term, site, name.decode(), kv)
+    except (*UNREADABLE, Misuse, Refused) as error:
+        log.error("a requested run cannot be started", key=kv.key, error=str(error))
+    if not (await term.client.txn([term.guard()], [ops.delete(kv.key)])).succeeded:
+        raise NotLeader
+
+
+async def _start(term: Tenure, site: Site, name: str, kv: KeyValue) -> None:
+    at, request = ScheduleKeys(site.places), msgspec.json.decode(kv.value, type=RunRequest)
+    known = await read_schedule(site.client, at, name)
+    if known is None or known.state is None:
+        return
+    interval = msgspec.structs.replace(request.interval, cause=Cause.RUN, continues="")
+    move = run_now(at, known, site.timer.now_unix_ms(), overlap=request.overlap, fire=interval)
+    proof = [ops.modified(key, "==", kv.mod_revision) for key in (kv.key, at.state(name))]
+    scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
+    await Receipts(site, scope, prefix).once(
+        at.firings(name), lambda client: client.txn([term.guard(), *proof, *move.compare], move.ops)
+    )
