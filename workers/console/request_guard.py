@@ -80,7 +80,7 @@ class RequestGuard:
         if why := self._refusal(scope["method"], path, headers):
             respond = error_response(why, 403)
         elif path.startswith(f"{V1}/"):
-            if TOKEN_HEADER not in headers:
+            if self._check_token(headers):
                 scope = {**scope, SESSION: ""}
             if scope["method"] == "POST" and "content-type" in headers and not _is_json(headers):
                 respond = error_response(_NEEDS_JSON, 415)
@@ -104,7 +104,8 @@ class RequestGuard:
         if is_foreign and (path.startswith("/api/") or method != "GET"):
             return "the request comes from another page"
         if path.startswith(f"{V1}/"):
-            return self._check_token(headers) if TOKEN_HEADER in headers else ""
+            # A page may read from another console behind the same address, as nobody.
+            return self._check_token(headers) if TOKEN_HEADER in headers and method != "GET" else ""
         if method in ("GET", "HEAD"):
             return ""
         if not _is_json(headers):

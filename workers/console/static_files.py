@@ -1,7 +1,7 @@
 """Serves the files of the pages, which browsers cache.
 
 File URLs contain a hash of all files, so a page never mixes two versions. The response for a page
-has a Link header with all files and data that the page will request. So the browser can request
+has a Link header with all files that the page will request. So the browser can request
 them at once, instead of finding one after the other.
 """
 
@@ -19,7 +19,6 @@ from coord.workers.console.responses import error_response
 FOLDER = Path(__file__).with_name("pages")
 TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 CACHE_FOREVER = "max-age=31536000, immutable"
-_DATA = {"jobs": "jobs?order=newest"}  # other pages request the path of their own name
 _IMPORT = re.compile(rb'^import [^;]* from "\./(\w+\.js)";$', re.MULTILINE)
 
 
@@ -37,9 +36,8 @@ def file_routes() -> list[Route]:
         module = f"{group.removesuffix('s') if name else group}.js"  # as main.js finds it
         scripts = dict.fromkeys([*_imported(files, "main.js"), *_imported(files, module)])
         links = [f"<{base}/pages/{version}/{script}>; rel=modulepreload" for script in scripts]
-        data = ["session"] if name or request.url.query else ["session", _DATA.get(group, group)]
         if module in files:
-            links += [f"<{base}/api/{each}>; rel=preload; as=fetch; crossorigin" for each in data]
+            links.append(f"<{base}/api/session>; rel=preload; as=fetch; crossorigin")
         return ", ".join(links)
 
     async def file(request: Request) -> Response:

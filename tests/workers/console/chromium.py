@@ -142,6 +142,28 @@ class Page:
                 return
         raise TimeoutError(f"{selector} with {text!r} is replaced all the time")
 
+    def press_mouse(self, x: float, y: float, count: int = 1) -> None:
+        """Click at a place of the visible part; `count` is 2 for the second of a double click."""
+        for kind in ("mouseMoved", "mousePressed", "mouseReleased"):
+            button = {} if kind == "mouseMoved" else {"button": "left", "clickCount": count}
+            self._tell("Input.dispatchMouseEvent", type=kind, x=x, y=y, **button)
+
+    def centre(self, selector: str, text: str = "") -> list[float]:
+        """Wait for an element, and return the place of its centre."""
+        script = (
+            "const r = arguments[0].getBoundingClientRect(); return [r.x, r.y, r.width, r.height]"
+        )
+        x, y, width, height = self.run(script, self.wait_for(selector, text))
+        return [x + width / 2, y + height / 2]
+
+    def until(self, condition: str) -> None:
+        """Wait until an expression is true in the page; raise TimeoutError after 30 s."""
+        for _ in range(int(_WAIT_S / _LOOK_S)):
+            if self.run(f"return Boolean({condition})"):
+                return
+            threading.Event().wait(_LOOK_S)
+        raise TimeoutError(f"never true: {condition}")
+
     def confirm(self, selector: str, text: str) -> None:
         """Press a button, and agree to its question."""
         self.click(selector, text)

@@ -143,6 +143,7 @@ def window(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
 def page(window: Page) -> Iterator[Page]:
     """Return the window, empty and without logged errors."""
     yield window
+    window.run("try { sessionStorage.clear() } catch {}")  # drafts; a blank page has none
     window.open("about:blank")  # a page left open would go on asking its stopped console
     window.complaints()
 

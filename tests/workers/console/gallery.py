@@ -61,7 +61,8 @@ def _reach(page: Page, state: str) -> None:
         page.click("form button", "Save")
         page.wait_for("dialog")
     elif state == "log-in":  # the shop has no users, so its refusal is made up
-        page.run("window.fetch = async () => new Response('{}', {status: 401})")
+        answer = "new Response('{}', {status: 401, headers: {'x-coord-console': '1'}})"
+        page.run(f"window.fetch = async () => {answer}")
         page.run("dispatchEvent(new Event('popstate'))")
         page.wait_for(".log-in")
 

@@ -157,7 +157,7 @@ def running_worker(
         "--endpoints",
         endpoints,
         "--name",
-        "worker-1" if app == APP else f"{queues}-1",
+        "worker-1" if app == APP else f"{queues.partition(',')[0]}-1",
         "--space",
         space,
     ]

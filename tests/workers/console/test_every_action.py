@@ -134,9 +134,9 @@ def test_a_schedule_is_created_run_paused_removed_and_restored(served: Served, p
     page.type("[name=job]", "report")
     page.confirm("form button", "Create")
     page.wait_for("#main", "Every 2 h")
-    page.click("button", "Pause")
+    page.click(".head button:nth-last-child(2)", "Pause")  # not "Pause until"
     page.confirm("button", "Resume")
-    page.wait_for("button", "Pause")
+    page.wait_for(".history", "3. resume")
     page.click("button", "Run now")
     page.click("dialog button", "Run now")
     page.wait_for("h1", "report")  # the job it enqueued

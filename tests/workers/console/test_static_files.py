@@ -10,24 +10,21 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize(
-    ("path", "module", "data"),
+    ("path", "module"),
     [
-        ("/", "overview.js", ["session", "overview"]),
-        ("/jobs", "jobs.js", ["session", "jobs?order=newest"]),
-        ("/jobs?state=dead", "jobs.js", ["session"]),
-        ("/pipelines/some", "pipeline.js", ["session"]),
-        ("/gates/new", "gate.js", ["session"]),
+        ("/", "overview.js"),
+        ("/jobs?state=dead", "jobs.js"),
+        ("/pipelines/some", "pipeline.js"),
+        ("/gates/new", "gate.js"),
     ],
 )
-def test_a_page_names_its_script_and_data(
-    browser: Browser, path: str, module: str, data: list[str]
-) -> None:
+def test_a_page_names_its_scripts_and_the_session(browser: Browser, path: str, module: str) -> None:
     link = browser.http.get(path).headers["link"]
     named = re.findall(r"<([^>]+)>", link)
     scripts = [each.rpartition("/")[2] for each in named if each.startswith("/pages/")]
     assert {"main.js", "dom.js", module} <= set(scripts)
-    assert len(scripts) == len(set(scripts)) < 20
-    assert [each for each in named if each.startswith("/api/")] == [f"/api/{each}" for each in data]
+    assert len(scripts) == len(set(scripts)) < 25
+    assert [each for each in named if each.startswith("/api/")] == ["/api/session"]
     assert {browser.http.get(each).status_code for each in named} == {200}
 
 

@@ -207,14 +207,15 @@ def test_a_search_goes_on_by_itself_and_is_kept_by_name(served, page):
 
 
 @in_browser
-def test_an_undone_edit_takes_its_due_times_along_and_an_unsaved_one_asks(served, page):
+def test_an_undone_edit_takes_its_due_times_along_and_an_unsaved_one_stays(served, page):
     schedule = Schedule("report", Job("send"), Cron("30 4 * * *", "UTC"))
     served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))
     page.open(f"{served.address}/schedules/report")
     page.type("[name=line]", "45 6 * * *")
     page.wait_for(".due li", "06:45")
     page.click("nav a", "Queues")
-    page.click("dialog button", "No, leave it")
+    page.wait_for("h1", "Queues")
+    page.run("history.back()")
     page.confirm("form button", "Save")
     page.confirm("button", "Undo the last edit")
     page.wait_for(".history", "3. undo")
@@ -261,7 +262,7 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
         page.click("summary", "Start a job")
         page.confirm("button", "Enqueue")
         page.wait_for("#message", "missing a required argument: 'to'")
-        page.type("[name=args]", '{"to": "bob"}')
+        page.type("[name='args.to']", "bob")
         page.confirm("button", "Enqueue")
         page.wait_for("pre", "sent to bob")
         job_id = served.do(lambda jobs: jobs.enqueue("reports", Job("report", {"month": "May"})))

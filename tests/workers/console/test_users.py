@@ -15,9 +15,10 @@ from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import roles
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
+from coord.workers.schedules import requested_runs
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser, browse, reaching
-from tests.workers.console.served import bury, serving
+from tests.workers.console.served import IN_BROWSER, bury, serving
 
 pytestmark = pytest.mark.integration
 SPACE = "shop/"
@@ -35,6 +36,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
                 *user_ops("viewer", "viewer", *roles.viewer(at)),
                 *user_ops("enqueuer", "enqueuer", *roles.enqueuer(at)),
                 *user_ops("mailer", "mailer", *roles.enqueuer(at, ("mail",))),
+                *user_ops("team", "team", *roles.viewer(at, ("team",))),
                 *user_ops("operator", "operator", *roles.operator(at)),
                 *user_ops("mia", "mia", *roles.operator(at, schedules=("push-*", "letter"))),
                 *user_ops("worker", "worker", *roles.worker(at)),
@@ -78,15 +80,19 @@ def test_edits_are_recorded_with_the_name_of_the_user(browser: Browser) -> None:
     ]
 
 
-def test_a_role_for_some_schedules_changes_only_those(browser: Browser) -> None:
+def test_a_role_for_some_schedules_changes_only_those(
+    browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(requested_runs, "ANSWER_S", 0)
     log_in(browser, "mia")
     rights = browser.get("/api/rights")
     assert {action: each for action, each in rights.items() if each} == {
-        "schedules": ["letter", "push-*"]
+        "schedules": ["letter", "push-*"],
+        "schedules/run": ["letter", "push-*"],
     }
     for at in ("/api/schedules/push-monday", "/api/schedules/letter"):
         browser.post(f"{at}/set", job="report", cron="@daily")
-        browser.post(f"{at}/run", 403)
+        assert "no worker" in browser.post(f"{at}/run", 503)["error"]
         browser.post(f"{at}/backfill", first="2020-01-01", last="2020-01-02")
         for action in ("backfill/pause", "pause", "resume", "undo", "remove"):
             browser.post(f"{at}/{action}")
@@ -216,3 +222,30 @@ def test_many_log_ins_at_once_wait_for_their_turn(cluster: LocalProcesses) -> No
             return await asyncio.gather(*log_ins)
 
     assert len(set(asyncio.run(tokens()))) == 3 * LOG_INS_MAX
+
+
+@pytest.mark.long
+@IN_BROWSER[1]
+@IN_BROWSER[2]
+def test_the_pages_follow_the_queues_of_a_role(
+    cluster: LocalProcesses, tmp_path: Path, page: Page
+) -> None:
+    root = Access(user="root", password=ROOT_PASSWORD)
+    with serving(cluster.endpoints, tmp_path, space=SPACE, access=root) as served:
+        page.open(f"{served.address}/jobs")
+        page.type("[name=user]", "team")
+        page.type("[name=password]", "team")
+        page.click("button", "Log in")
+        page.wait_for("#live", "live")
+        served.do(lambda jobs: jobs.enqueue("team", Job("later_one")))
+        page.click("td a", "later_one")
+        page.click("dd a", "team")
+        page.wait_for("h1", "Queue team")
+        page.wait_for(".facts a", "1")
+        for title in ("Errors", "Queues"):
+            page.click("nav a", title)
+            page.wait_for("h1", title)
+            page.wait_for("#live", "live")
+        page.click("nav a", "Schedules")
+        page.wait_for("main", "Your role does not cover this page")
+        assert page.run("return document.getElementById('live').innerText") == ""

@@ -11,7 +11,7 @@ const WITHOUT_PAGES = { limit: "/queues", worker: "/workers" };
 
 export const topic = "activity";
 export const title = () => "Activity";
-export const load = ({ query }) => get(`/api/activity${query.size ? `?${query}` : ""}`);
+export const load = ({ query }) => get(`/api/v1/activity${query.size ? `?${query}` : ""}`);
 
 export function view({ records, after }, { query }, { go, refresh }) {
   const filter = (event) => {

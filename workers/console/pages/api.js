@@ -4,16 +4,19 @@ import { parseJson, toJson } from "./json.js";
 
 /** A failed request. `outcome` is "not done", or "maybe done" if it may have had an effect. */
 export class ApiError extends Error {
-  constructor(message, status, outcome) {
+  constructor(message, status, outcome, code = "") {
     super(message);
     this.status = status;
     this.outcome = outcome;
+    this.code = code;
   }
 }
 
 /** The path under which the console is served, such as "/coord"; "" at the root. */
 export const BASE_PATH = new URL("../..", import.meta.url).pathname.slice(0, -1);
 
+const ANSWER_MS = 45_000; // longer than the console waits for the cluster, so that it can say why
+const OWN_HEADER = "x-coord-console"; // on every answer of the console
 const RIGHTS_MS = 30_000; // how long the user's rights are used before they are read again
 
 let session = null;
@@ -21,7 +24,7 @@ let rights = { readAt: 0, allowed: {} };
 
 /** Return the user, and the token that changes need. */
 export function getSession() {
-  session ??= get("/api/session").catch((error) => {
+  session ??= request("/api/session", {}, ANSWER_MS).catch((error) => {
     session = null;
     throw error;
   });
@@ -44,11 +47,14 @@ export async function loadRights() {
 }
 
 /** Without a log-in, everything is allowed. */
-const readRights = async () => ((await getSession()).logged_in ? get("/api/rights") : {});
+const readRights = async () => ((await getSession()).logged_in ? get("/api/v1/rights") : {});
 
 /** Whether the user may send a change to a path. For jobs this can depend on the queue. */
 export function isAllowed(path, queue = null) {
-  const [, , group, ...rest] = path.split("/");
+  const [group, ...rest] = path
+    .replace(/^\/api\/(v1\/)?(bulk\/)?/, "")
+    .replace(/signals$/, "signal")
+    .split("/");
   const allowed = rights.allowed[`${group}/${rest.at(-1)}`] ?? rights.allowed[group] ?? true;
   if (!Array.isArray(allowed)) return allowed;
   const wanted = queue ?? (["queues", "schedules"].includes(group) && rest.length ? decodeURIComponent(rest[0]) : null);
@@ -56,42 +62,58 @@ export function isAllowed(path, queue = null) {
   return wanted ? allowed.some(covers) : allowed.length > 0;
 }
 
+/** The names and patterns to which the user's changes of a kind are restricted; none if they are not. */
+export const allowedNames = (group) => (Array.isArray(rights.allowed[group]) ? rights.allowed[group] : []);
+
 /** Send a GET request and return the JSON response. Throws ApiError. */
-export async function get(path) {
-  return read(await request(path, {}));
+export async function get(path, timeoutMs = ANSWER_MS) {
+  const { token } = await getSession();
+  return request(path, { headers: { "x-coord-token": token } }, timeoutMs);
 }
+
+/** Like `get`, for a part of a page that a role need not cover; `otherwise` if it does not. */
+export const getIfAllowed = (path, otherwise = null) =>
+  get(path).catch((error) => (error.status === 403 ? otherwise : Promise.reject(error)));
 
 /** Send a change and return the JSON response. Throws ApiError. */
 export async function post(path, body = {}) {
-  const response = await send(path, body);
-  if (response.status !== 403) return read(response);
-  session = null; // the console may have been restarted, and then has another token
-  rights.readAt = 0; // or the rights have changed
-  return read(await send(path, body));
+  try {
+    return await send(path, body);
+  } catch (error) {
+    if (error.status === 403) rights.readAt = 0; // they may have changed
+    if (error.code !== "forbidden") throw error;
+    session = null; // the console has been restarted, and has another token
+    return send(path, body);
+  }
 }
-
-/** Open a stream of server-sent events. */
-export const events = (path) => new EventSource(BASE_PATH + path);
 
 async function send(path, body) {
   const { token } = await getSession();
   const headers = { "content-type": "application/json", "x-coord-token": token };
-  return request(path, { method: "POST", headers, body: toJson(body) });
+  return request(path, { method: "POST", headers, body: toJson(body), redirect: "manual" }, ANSWER_MS);
 }
 
-async function request(path, options) {
+/** The status of an error is 0 unless the console itself has answered. */
+async function request(path, options, timeoutMs) {
+  let response, found;
   try {
-    return await fetch(BASE_PATH + path, options);
-  } catch {
-    throw new ApiError("The console does not answer.", 0, "maybe done");
+    response = await fetch(BASE_PATH + path, { ...options, signal: AbortSignal.timeout(timeoutMs) });
+    if (response.headers.has(OWN_HEADER)) found = parseJson(await response.text());
+  } catch (error) {
+    const within = error.name === "TimeoutError" ? ` within ${timeoutMs / 1000} s` : "";
+    throw new ApiError(`The console does not answer${within}.`, 0, "maybe done");
   }
+  if (found === undefined) throw foreignAnswer(response);
+  if (!response.ok) throw new ApiError(found.error, response.status, found.outcome, found.code);
+  return found;
 }
 
-async function read(response) {
-  const found = await response
-    .text()
-    .then(parseJson)
-    .catch(() => ({ error: `The console answered with status ${response.status}.` }));
-  if (!response.ok) throw new ApiError(found.error, response.status, found.outcome);
-  return found;
+function foreignAnswer({ type, status }) {
+  if (status >= 500) return new ApiError(`The console does not answer (status ${status}).`, 0, "maybe done");
+  const isTurnedAway = type === "opaqueredirect" || status >= 400;
+  const text =
+    status >= 400 && ![401, 403, 407].includes(status)
+      ? `A proxy has answered in place of the console, with status ${status}.`
+      : "Another page, such as a sign-in, has answered in place of the console. Reload this page.";
+  return new ApiError(text, 0, isTurnedAway ? "not done" : "maybe done");
 }

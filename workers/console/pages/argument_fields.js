@@ -1,4 +1,4 @@
-// A field for each argument of a function, by its type. A value that its field could not hold is edited as JSON.
+// A field for each argument of a function, by its JSON Schema. A value that its field could not hold is edited as JSON.
 
 import { h } from "./dom.js";
 import { isEncoded, parseTyped, toJson } from "./json.js";
@@ -20,34 +20,46 @@ const numberLike = (pattern) => (text) => {
 const LINE = { hint: "text", holds: isLine, empty: "" };
 const TEXT = { hint: "text", holds: isText(/^[^\r]*$/), empty: "", isArea: true };
 const JSON_VALUE = { hint: "JSON", holds: () => true, read: parseTyped, show: toJson, isArea: true };
-const choice = (values) => ({
+const choice = (values, names = []) => ({
   hint: "",
+  textOf: (value) => (typeof value === "number" && names[values.indexOf(value)]) || valueText(value),
   holds: (value) => values.includes(value),
   read: parseTyped,
   show: toJson,
   values,
 });
 const KINDS = {
-  str: TEXT,
-  UUID: { hint: "a UUID", holds: isLine },
-  Decimal: { hint: "a number such as 12.50", holds: isLine },
-  bool: choice([true, false]),
-  int: {
+  string: TEXT,
+  uuid: { hint: "a UUID", holds: isLine },
+  decimal: { hint: "a number such as 12.50", holds: isLine },
+  boolean: choice([true, false]),
+  integer: {
     hint: "a whole number",
     holds: (value) => typeof value === "bigint" || Number.isSafeInteger(value),
     read: numberLike(/^-?\d+$/),
   },
-  float: { hint: "a number such as 1.5", holds: Number.isFinite, read: numberLike(/^-?\d+(\.\d+)?(e[+-]?\d+)?$/) },
+  number: { hint: "a number such as 1.5", holds: Number.isFinite, read: numberLike(/^-?\d+(\.\d+)?(e[+-]?\d+)?$/) },
   date: { hint: "a date", type: "date", holds: isText(/^\d{4}-\d\d-\d\d$/) },
   time: { hint: "a time", type: "time", holds: isText(/^\d\d:\d\d:\d\d$/), read: withSeconds },
-  datetime: {
+  "date-time": {
     hint: "a date and time",
     type: "datetime-local",
     holds: isText(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d$/),
     read: withSeconds,
   },
 };
-const UNDECLARED = { string: "str", boolean: "bool", bigint: "int", number: "float" };
+const UNDECLARED = { string: "string", boolean: "boolean", bigint: "integer", number: "number" };
+/** @type {Record<string, [words: string, unit: string, holds: (value: any, bound: number) => boolean]>} */
+const BOUNDS = {
+  minimum: ["at least", "", (value, bound) => value >= bound],
+  exclusiveMinimum: ["more than", "", (value, bound) => value > bound],
+  maximum: ["at most", "", (value, bound) => value <= bound],
+  exclusiveMaximum: ["less than", "", (value, bound) => value < bound],
+  minLength: ["at least", " characters", (value, bound) => [...value].length >= bound],
+  maxLength: ["at most", " characters", (value, bound) => [...value].length <= bound],
+  minItems: ["at least", " items", (value, bound) => value.length >= bound],
+  maxItems: ["at most", " items", (value, bound) => value.length <= bound],
+};
 
 const listOf = (item) => ({
   hint: `${item.hint} on each line`,
@@ -62,20 +74,67 @@ const listOf = (item) => ({
   isArea: true,
 });
 
-/** The kind of field for a shape; see coord.workers.app.shapes. */
-function kindOf(shape) {
-  if (!Array.isArray(shape)) return KINDS[shape] ?? JSON_VALUE;
-  const [container, ...parts] = shape;
-  if (container === "literal") return choice(parts);
-  if (container === "list" && ["str", "int", "float"].includes(parts[0]))
-    return listOf(parts[0] === "str" ? LINE : KINDS[parts[0]]);
-  if (container !== "union" || parts.length !== 2 || !parts.includes("NoneType")) return JSON_VALUE;
-  const kind = kindOf(parts.find((each) => each !== "NoneType"));
-  return { ...kind, empty: null, holds: (value) => value === null || kind.holds(value) };
+/** A schema without its alternative `null`, which it notes as `isNullable`. */
+function unwrapped({ anyOf = null, ...schema }) {
+  const others = anyOf?.filter((each) => each.type !== "null");
+  if (!others) return schema;
+  const isDecimal = others.map((each) => each.type).join() === "number,string"; // as Pydantic describes it
+  const only = isDecimal ? { type: "string", format: "decimal" } : others.length === 1 ? others[0] : {};
+  return { ...only, ...schema, isNullable: others.length < anyOf.length };
 }
 
-/** The fields for the "args" or "params" of a draft, given the declared {name, shape, required} of some. */
-export function argumentFields(draft, group, parameters, onChange) {
+/** The kind of field for an unwrapped schema; see coord.workers.app.schemas. */
+function kindOf(schema) {
+  if (schema.isNullable) {
+    const kind = kindOf({ ...schema, isNullable: false });
+    return { ...kind, empty: null, holds: (value) => value === null || kind.holds(value) };
+  }
+  if (schema.enum || "const" in schema) return choice(schema.enum ?? [schema.const], schema["x-enum-varnames"]);
+  if (schema.type !== "array")
+    return schema.contentEncoding ? JSON_VALUE : (KINDS[schema.format] ?? KINDS[schema.type] ?? JSON_VALUE);
+  const { type, enum: values, contentEncoding } = schema.items ?? {};
+  if (values?.every(isLine)) return listOf({ ...LINE, hint: `one of ${values.join(", ")}` });
+  if (contentEncoding || !["string", "integer", "number"].includes(type)) return JSON_VALUE;
+  return listOf(type === "string" ? LINE : KINDS[type]);
+}
+
+/** The bounds of a schema as {text, holds}. */
+const boundsOf = (schema) =>
+  Object.entries(schema.contentEncoding ? {} : BOUNDS)
+    .filter(([name]) => name in schema)
+    .map(([name, [words, unit, holds]]) => ({
+      text: `${words} ${schema[name]}${unit}`,
+      holds: (value) => holds(value, schema[name]),
+    }));
+
+/** The properties of an object's schema as {name, schema, required}. */
+const membersOf = ({ properties = {}, required = [], "x-unchecked": isUnchecked = false }) =>
+  Object.entries(properties).map(([name, schema]) => ({
+    name,
+    schema: { "x-unchecked": isUnchecked, ...unwrapped(schema) },
+    required: required.includes(name),
+  }));
+
+/** The default of an argument for people; "" if it is not known. */
+function defaultText(schema) {
+  if (!("default" in schema)) return schema.writeOnly ? "(hidden)" : "";
+  return (kindOf(schema).textOf ?? valueText)(schema.default);
+}
+
+/** What turns the values of an argument into texts for people. */
+export const wordsFor = (schema, name) => kindOf(unwrapped(schema?.properties[name] ?? {})).textOf ?? valueText;
+
+/** The arguments that are left out, as [label, text of their default]. */
+export function defaultsLeft(schema, args, prefix = "") {
+  return membersOf(schema ?? {}).flatMap(({ name, schema, required }) => {
+    if (isObject(args[name])) return defaultsLeft(schema, args[name], `${prefix}${name}.`);
+    if (required || args[name] !== undefined) return [];
+    return [[labelOf(prefix + name), defaultText(schema) ? `${defaultText(schema)} (the default)` : "its default"]];
+  });
+}
+
+/** The fields for the "args" or "params" of a draft, given the schema of their object if it is known. */
+export function argumentFields(draft, group, schema, onChange) {
   let all;
   try {
     all = parseObject(draft.fields[group]);
@@ -91,19 +150,48 @@ export function argumentFields(draft, group, parameters, onChange) {
   function fieldsOf(object, declared, prefix) {
     const others = Object.keys(object)
       .filter((name) => !name.startsWith("@codec.") && !declared.some((each) => each.name === name))
-      .map((name) => ({ name, shape: "any" }));
+      .map((name) => ({ name, schema: {} }));
     return [...declared, ...others].flatMap((parameter) => {
-      const { name, shape } = parameter;
-      if (shape[0] !== "object" || !isObject(object[name]) || typed.has(prefix + name))
-        return field(object, parameter, prefix + name);
-      const members = (shapes, required) => Object.entries(shapes).map(([name, shape]) => ({ name, shape, required }));
-      return fieldsOf(object[name], [...members(shape[1], true), ...members(shape[2], false)], `${prefix}${name}.`);
+      const { name, schema, required } = parameter;
+      const isModel = schema.properties && !typed.has(prefix + name);
+      if (isModel && required && object[name] === undefined) object[name] = {};
+      const hasMembers = isModel && (object[name] == null || isObject(object[name]));
+      return (hasMembers ? model : field)(object, parameter, prefix + name);
     });
   }
 
-  function field(object, { name, shape, required }, path) {
+  /** The fields of a dataclass or model. One that is optional has none until somebody asks for them. */
+  function model(object, { name, schema, required }, path) {
+    const isSet = isObject(object[name]);
+    const toggle = () => {
+      object[name] = isSet ? (required ? null : undefined) : structuredClone(schema.default ?? {});
+      for (const each of typed.keys()) if (each.startsWith(`${path}.`)) typed.delete(each);
+      store();
+    };
+    const absent = object[name] === null ? "none" : ["default", defaultText(schema)].filter(Boolean).join(": ");
+    return h(
+      "fieldset",
+      { class: "argument wide model", "data-key": path },
+      h("legend", null, labelOf(name), !isSet && h("small", null, ` · ${absent}`)),
+      schema.description && h("small", null, schema.description),
+      isSet && h("div", { class: "row" }, fieldsOf(object[name], membersOf(schema), `${path}.`)),
+      (!required || schema.isNullable || !isSet) &&
+        h(
+          "button",
+          { type: "button", class: "plain", onclick: toggle },
+          isSet ? (required ? "Leave out" : "Use default") : "Fill in",
+          h("span", { class: "hidden" }, `: ${path}`),
+        ),
+    );
+  }
+
+  function field(object, { name, schema, required }, path) {
     const [isSet, value] = [Object.hasOwn(object, name), object[name]];
-    const declared = kindOf(shape === "any" && !isEncoded(value) ? UNDECLARED[typeof value] : shape);
+    const isOpen = !["type", "enum", "const", "isNullable"].some((each) => each in schema);
+    const declared = kindOf(
+      isOpen && !isEncoded(value) ? { type: UNDECLARED[typeof (isSet ? value : schema.default)] } : schema,
+    );
+    const bounds = boundsOf(schema);
     // The field of a value that is not shown is empty, so an empty field must mean that value, also after typing.
     const withheld = typed.has(path) ? typed.get(path).withheld : isWithheld(value) && value;
     const isShown = isSet && !withheld;
@@ -115,7 +203,9 @@ export function argumentFields(draft, group, parameters, onChange) {
         // An undeclared argument has a field only as long as it has a value.
         if (entered === undefined && required === undefined) throw new SyntaxError("empty");
         object[name] = entered;
-        typed.set(path, { kind, text, withheld });
+        const broken =
+          text && kind !== JSON_VALUE && !schema["x-unchecked"] && bounds.find((each) => !each.holds(entered));
+        typed.set(path, { kind, text, withheld, fault: broken && `${labelOf(path)} must be ${broken.text}.` });
       } catch (error) {
         const fault =
           error instanceof RangeError ? error.message : `${labelOf(path)} must be ${kind.hint || "chosen"}.`;
@@ -131,8 +221,9 @@ export function argumentFields(draft, group, parameters, onChange) {
       input.focus();
     };
     const fault = typed.get(path)?.fault;
-    const blank = withheld || value === null ? valueText(withheld || null) : isSet || required ? "" : "default";
-    const hints = [kind.hint, kind.type && withheld && !text && blank]; // pickers show no placeholder
+    const fallback = ["default", defaultText(schema)].filter(Boolean).join(": ");
+    const blank = withheld || value === null ? valueText(withheld || null) : isSet || required ? "" : fallback;
+    const hints = [kind.hint, ...bounds.map((each) => each.text), kind.type && !text && blank]; // pickers show no placeholder
     const properties = {
       name: `${group}.${path}`,
       oninput,
@@ -149,7 +240,7 @@ export function argumentFields(draft, group, parameters, onChange) {
         h(
           "span",
           null,
-          labelOf(path),
+          labelOf(name),
           " ",
           h(
             "small",
@@ -170,11 +261,12 @@ export function argumentFields(draft, group, parameters, onChange) {
           required === false ? "Use default" : "Leave out",
           h("span", { class: "hidden" }, `: ${path}`),
         ),
+      schema.description && h("small", null, schema.description),
       fault && h("small", { class: "bad", role: "alert" }, fault),
     );
   }
 
-  return h("div", { class: "row" }, fieldsOf(all, parameters, ""));
+  return h("div", { class: "row" }, fieldsOf(all, membersOf(schema ?? {}), ""));
 }
 
 function control(kind, text, placeholder, properties) {
@@ -184,7 +276,7 @@ function control(kind, text, placeholder, properties) {
       "select",
       properties,
       option("", placeholder),
-      kind.values.map((each) => option(toJson(each), valueText(each))),
+      kind.values.map((each) => option(toJson(each), kind.textOf(each))),
     );
   }
   if (kind.isArea)

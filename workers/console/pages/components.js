@@ -5,6 +5,8 @@ import { h } from "./dom.js";
 import { formatElapsed, formatNumber, formatRelative, formatTime, plural } from "./format.js";
 import { displayJson } from "./json.js";
 
+const SLOW_MS = 3_000; // a change without an answer is reported after this time
+
 /** A link to a page of the console. */
 export const link = (path, ...children) => h("a", { href: path }, ...children);
 
@@ -131,6 +133,7 @@ export const jsonText = (value) => h("pre", { tabindex: 0 }, displayJson(value, 
  * @param {string} [options.question] to ask first
  * @param {Node} [options.details] to show below the question
  * @param {string} [options.done] to show on success
+ * @param {string} [options.subject] what the messages name; by default, what the path or the ids name
  * @param {string} [options.style]
  * @param {(response: any) => unknown} [options.onDone]
  * @param {string} [options.queue] of a job, on which the user's rights can depend
@@ -139,7 +142,7 @@ export function actionButton(
   label,
   path,
   body = {},
-  { question, details, done, style = "", onDone, queue, rights = path } = {},
+  { question, details, done, subject, style = "", onDone, queue, rights = path } = {},
 ) {
   if (!isAllowed(rights, queue)) return null;
   return h(
@@ -148,32 +151,34 @@ export function actionButton(
       type: "button",
       class: style,
       onclick: async (event) => {
+        if (isSecondClick(event)) return;
         const pressed = event.currentTarget;
+        const content = typeof body === "function" ? body() : body; // the page goes on changing behind the question
+        const about = subject ?? subjectOf(path, content);
         try {
-          const content = typeof body === "function" ? body() : body; // the page goes on changing behind the question
           if (question && !(await askToConfirm(question, label, details))) return;
           pressed.busy = pressed.disabled = true;
-          let response = await post(path, content);
+          let response = await change(about, path, content);
           const refused = [...(response.refused ?? [])];
           let count = response.done ?? 0;
           while (response.after) {
             // the next jobs that match
             notify(`${label}: ${plural(count, "job")} so far`);
-            response = await post(path, { ...content, after: response.after });
+            response = await change(about, path, { ...content, after: response.after });
             refused.push(...response.refused);
             count += response.done;
           }
           if (refused.length)
             notify(
-              `${count ? `${plural(count, "job")} done, ${refused.length} not` : "Not done"}: ${refused[0].error}`,
+              `${count ? `${plural(count, "job")} done, ${refused.length} not` : `Not done for ${about}`}: ${refused[0].error}`,
               "bad",
             );
-          else if (response.warnings?.length) notify(`${label}: done, but ${response.warnings[0]}`, "bad");
-          else notify(done ?? `${label}: done`);
+          else if (response.warnings?.length) notify(`${label}: done for ${about}, but ${response.warnings[0]}`, "bad");
+          else notify(done ?? `${label}: done for ${about}`);
           pressed.busy = pressed.disabled = false; // the next update may change this button into another one
           await onDone?.(response);
         } catch (error) {
-          notify(errorText(error), "bad");
+          notify(errorText(error, about), "bad");
         } finally {
           pressed.busy = pressed.disabled = false;
           keepFocus(pressed);
@@ -184,6 +189,28 @@ export function actionButton(
   );
 }
 
+/** What the first click has brought under the pointer must not take the second one of a double click. */
+export const isSecondClick = (event) => event.detail > 1;
+
+/** What a request changes, for messages. */
+export function subjectOf(path, { ids = null }) {
+  if (ids) return ids.length === 1 ? `job ${ids[0]}` : plural(ids.length, "job");
+  const [group, name] = path.replace(/^\/api\/(v1\/)?/, "").split("/");
+  return `${group.slice(0, -1)} ${decodeURIComponent(name)}`;
+}
+
+/** Like `post`, but says so if the answer takes long. */
+export async function change(subject, path, body) {
+  let message = null;
+  const waiting = setTimeout(() => (message = notify(`No answer yet for ${subject}…`, "waits")), SLOW_MS);
+  try {
+    return await post(path, body);
+  } finally {
+    clearTimeout(waiting);
+    message?.remove();
+  }
+}
+
 /** A button loses the focus while it is disabled, or when it goes; give it back, or to the page. */
 export function keepFocus(pressed) {
   if (document.activeElement === document.body)
@@ -191,14 +218,18 @@ export function keepFocus(pressed) {
 }
 
 /** Why a request failed, and whether it may have had an effect. */
-export function errorText(error) {
-  return `${error.outcome === "maybe done" ? "Maybe done; check before you repeat it" : "Not done"}: ${error.message}`;
+export function errorText({ outcome, message }, subject = "") {
+  const about = subject && ` for ${subject}`;
+  if (outcome === "maybe done") return `Maybe done${about}; check before you repeat it: ${message}`;
+  return `${outcome === "partly done" ? "Partly" : "Not"} done${about}: ${message}`;
 }
 
 /** Ask a question, with `details` below it; return whether the user agreed. */
 export function askToConfirm(question, label, ...details) {
   return new Promise((resolve) => {
-    const end = (answer) => () => {
+    const end = (answer) => (event) => {
+      if (isSecondClick(event)) return;
+      if (answer && ![...box.querySelectorAll("input")].every((field) => field.reportValidity())) return;
       box.close();
       box.remove();
       resolve(answer);
@@ -232,6 +263,7 @@ export function notify(text, style = "good") {
   );
   document.getElementById("message").replaceChildren(message);
   if (style === "good") setTimeout(close, 6000);
+  return message;
 }
 
 /** The progress that a job has reported. */

@@ -47,7 +47,7 @@ export function formValues(form) {
  *
  * `data-key` identifies the elements of a list. Fields with `data-own` keep what the user typed. */
 export function morph(old, fresh) {
-  const wanted = [...fresh.childNodes];
+  const wanted = isAimedAt(old) ? inOldOrder(old, fresh) : [...fresh.childNodes];
   wanted.forEach((next, at) => {
     let now = old.childNodes[at];
     const key = next.dataset?.key;
@@ -61,6 +61,7 @@ export function morph(old, fresh) {
         return;
       }
     }
+    if (now === next) return;
     if (!now) old.append(next);
     else if (!isSameElement(now, next)) now.replaceWith(next);
     else if (next.nodeType === Node.TEXT_NODE) {
@@ -68,6 +69,31 @@ export function morph(old, fresh) {
     } else update(now, next);
   });
   while (old.childNodes.length > wanted.length) old.lastChild.remove();
+}
+
+const AIM_MS = 3_000; // for so long after it has moved, the pointer counts as aiming
+let movedAt = 0;
+for (const type of ["pointermove", "pointerdown"]) addEventListener(type, () => (movedAt = Date.now()), true);
+
+/** Whether the pointer is on its way to something in a list, or rests on one of its controls. */
+const isAimedAt = (list) =>
+  list.matches("tbody:hover, ul:hover, ol:hover, .gates:hover") &&
+  (Date.now() - movedAt < AIM_MS || list.querySelector(":is(button, input):hover"));
+
+/** The fresh rows in the places of the old ones: new rows come last, and one that is gone is struck out. */
+function inOldOrder(old, fresh) {
+  const [before, rows] = [[...old.childNodes], [...fresh.childNodes]];
+  if (![...before, ...rows].every((row) => row.dataset?.key)) return rows;
+  const byKey = new Map(rows.map((row) => [row.dataset.key, row]));
+  const kept = before.map((row) => {
+    if (byKey.has(row.dataset.key)) return byKey.get(row.dataset.key);
+    row.dataset.gone = "";
+    for (const control of row.querySelectorAll("button, input")) control.disabled = true;
+    return row;
+  });
+  const held = [...new Set([...kept, ...rows])];
+  if (held.some((row, at) => row !== rows[at])) old.dataset.held = ""; // to be drawn again
+  return held;
 }
 
 function isSameElement(now, next) {

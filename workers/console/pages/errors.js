@@ -13,7 +13,7 @@ const causes = new Map(); // the opened tracebacks, by group
 export const topic = "jobs";
 export const title = () => "Errors";
 export const enter = () => causes.clear();
-export const load = ({ query }) => get(`/api/errors${query.size ? `?${query}` : ""}`);
+export const load = ({ query }) => get(`/api/v1/errors${query.size ? `?${query}` : ""}`);
 
 export function view({ groups, times, suspended }, { query }, tools) {
   const sum = (field) => groups.reduce((all, group) => all + group[field], 0);
@@ -51,16 +51,19 @@ function suspendedCard(group, { refresh }) {
   const decide = (choice) =>
     actionButton(
       CHOICES[choice][0],
-      `/api/jobs/${group.sample}/resolve/all`,
+      `/api/v1/jobs/${group.sample}/resolve/all`,
       { choice },
       {
         question: `Let all jobs of ${group.name} with this cause, in all queues, ${CHOICES[choice][1]}?`,
         details: group.cause,
+        subject: group.name,
         onDone: ({ done }) => {
-          notify(`${CHOICES[choice][0]}: ${plural(done, "job")} ${done === 1 ? "continues" : "continue"}`);
+          notify(
+            `${CHOICES[choice][0]}: ${plural(done, "job")} of ${group.name} ${done === 1 ? "continues" : "continue"}`,
+          );
           return refresh();
         },
-        rights: "/api/jobs/resolve",
+        rights: "/api/v1/jobs/resolve",
       },
     );
   return h(
@@ -92,9 +95,10 @@ function card(group, times, { refresh, draw }) {
   const act = (verb, style, rights) =>
     actionButton(
       `${verb} ${these}`,
-      `/api/errors/${group.id}/${verb.toLowerCase()}`,
+      `/api/v1/errors/${group.id}/${verb.toLowerCase()}`,
       { until_unix_ms: group.last_unix_ms },
       {
+        subject: group.name,
         question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`,
         style,
         onDone: refresh,
@@ -104,17 +108,18 @@ function card(group, times, { refresh, draw }) {
     );
   const wake = actionButton(
     `Run ${formatNumber(group.retrying)} retrying now`,
-    `/api/errors/${group.id}/wake`,
+    `/api/v1/errors/${group.id}/wake`,
     { until_unix_ms: group.last_unix_ms },
     {
       question: `Run ${plural(group.retrying, "retrying job")} of ${group.name} now?`,
       onDone: refresh,
-      rights: "/api/jobs/wake",
+      rights: "/api/v1/jobs/wake",
+      subject: group.name,
     },
   );
   const open = async (event) => {
     if (!event.currentTarget.open) return;
-    const found = await get(`/api/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message }));
+    const found = await get(`/api/v1/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message }));
     causes.set(group.id, { job: group.sample, cause: found.cause || "This job has changed in the meantime." });
     draw();
   };
@@ -154,7 +159,7 @@ function card(group, times, { refresh, draw }) {
       h(
         "div",
         { class: "acts" },
-        group.dead ? [act("Retry", "strong", "/api/jobs/retry"), act("Discard", "", "/api/jobs/delete")] : null,
+        group.dead ? [act("Retry", "strong", "/api/v1/jobs/retry"), act("Discard", "", "/api/v1/jobs/delete")] : null,
         group.retrying ? wake : null,
       ),
       h(

@@ -92,6 +92,7 @@ export function limitText(rule) {
   return [
     rule.concurrency ? `${formatNumber(rule.concurrency)} at once` : "",
     rule.rate ? `${formatNumber(rule.rate)} per ${per}` : "",
+    rule.cost ? `counted in ${rule.cost}` : "",
   ]
     .filter(Boolean)
     .join(", ");

@@ -1,9 +1,9 @@
 // One job function: how often and how long it has run, and how it fails.
 
-import { get } from "./api.js";
+import { get, getIfAllowed } from "./api.js";
 import { facts, link, pageHeader, section } from "./components.js";
 import { errorTable } from "./errors.js";
-import { startForm } from "./start_form.js";
+import { startDraft, startForm } from "./start_form.js";
 import { lastDay, links, workerLinks } from "./statistics.js";
 
 export const topic = "all";
@@ -11,18 +11,23 @@ export const title = ({ name }) => `Function ${name}`;
 
 export async function load({ name }) {
   const query = new URLSearchParams({ name });
-  const [statistics, { groups }] = await Promise.all([get(`/api/statistics?${query}`), get(`/api/errors?${query}`)]);
-  return { ...statistics, groups };
+  const [statistics, { groups }, signature] = await Promise.all([
+    getIfAllowed(`/api/v1/statistics?${query}`),
+    get(`/api/v1/errors?${query}`),
+    get(`/api/v1/signature?job=${encodeURIComponent(name)}`),
+  ]);
+  return { statistics, groups, start: await startDraft({ name, signature }) };
 }
 
-export const view = (data, route, { go }) => [
+export const view = ({ statistics, groups, start }, route, tools) => [
   pageHeader(title(route), link(`/jobs?${new URLSearchParams({ name: route.name })}`, "Show its jobs")),
-  facts(
-    ["Queues", data.queues.length > 0 && links(data.queues, (queue) => `/queues/${queue}`)],
-    ["Workers", workerLinks(data.workers)],
-    ["Limits", data.limits.length > 0 && links(data.limits, () => "/queues")],
-  ),
-  lastDay(data),
-  data.groups.length ? section("Failures", errorTable(data.groups)) : null,
-  startForm("Start a job", { name: route.name, args: {}, queue: data.queues[0] ?? "" }, go),
+  statistics &&
+    facts(
+      ["Queues", statistics.queues.length > 0 && links(statistics.queues, (queue) => `/queues/${queue}`)],
+      ["Workers", workerLinks(statistics.workers)],
+      ["Limits", statistics.limits.length > 0 && links(statistics.limits, () => "/queues")],
+    ),
+  startForm("Start a job", start, tools),
+  lastDay(statistics),
+  groups.length ? section("Failures", errorTable(groups)) : null,
 ];

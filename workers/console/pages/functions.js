@@ -6,7 +6,7 @@ import { functionTable } from "./statistics.js";
 
 export const topic = "all";
 export const title = () => "Functions";
-export const load = () => get("/api/functions");
+export const load = () => get("/api/v1/functions");
 
 export const view = (functions) => [
   pageHeader("Functions"),

@@ -10,18 +10,20 @@ const NEW = "new";
 
 export const topic = "all"; // conditions can depend on queues and jobs
 export const title = ({ name }) => (name === NEW ? "New gate" : `Gate ${name}`);
-export const load = async ({ name }) => (name === NEW ? {} : get(`/api/gates/${name}`));
-export const enter = ({ name }) => {
-  if (name === NEW) editor.edit();
-  else editor.leave();
-};
+
+export async function load({ name }) {
+  await editor.open(name);
+  if (name !== NEW) return get(`/api/v1/gates/${name}`);
+  if (!editor.isEdited()) editor.edit();
+  return {};
+}
 
 export function view(data, route, tools) {
   if (route.name === NEW) return [pageHeader("New gate"), editor.isEdited() ? editor.form(tools) : null];
   return [
     pageHeader(
       [data.name, " ", state(data)],
-      isAllowed("/api/gates/set") && !editor.isEdited()
+      isAllowed("/api/v1/gates/set") && !editor.isEdited()
         ? h(
             "button",
             {

@@ -1,8 +1,8 @@
 // The form to create or edit a gate. Nothing is changed before it is saved.
 
-import { post } from "./api.js";
 import { h } from "./dom.js";
-import { askToConfirm, errorText, notify } from "./components.js";
+import { askToConfirm, change, errorText, notify } from "./components.js";
+import { draftPlace } from "./drafts.js";
 import { browserZone, dateTimeField } from "./format.js";
 
 /** @type {Record<string, [label: string, blank: () => object]>} */
@@ -33,12 +33,18 @@ const REARMS = {
 };
 
 let draft = null; // {gate, before}: the edited gate, and the saved one
+let place = null;
+
+/** Continue with the draft of a gate, if there is one. */
+export async function open(name) {
+  place = await draftPlace(`gate ${name}`);
+  draft = place.find() ?? null;
+}
 
 /** Whether a gate is being edited. */
 export const isEdited = () => draft !== null;
 
-/** Start to edit a gate, or a new one. */
-export function edit(gate = null) {
+function fieldsOf(gate) {
   const {
     name = "",
     condition = KINDS.signal[1](),
@@ -48,18 +54,27 @@ export function edit(gate = null) {
     hold_returned = false,
     admit_late = false,
   } = gate ?? {};
-  const fields = { name, condition, queue, rearm, note, hold_returned, admit_late };
-  draft = { before: gate && fields, gate: structuredClone({ ...fields, condition: asGroup(condition) }) };
+  return { name, condition, queue, rearm, note, hold_returned, admit_late };
+}
+
+/** Start to edit a gate, or a new one. */
+export function edit(gate = null) {
+  const fields = fieldsOf(gate);
+  draft = { before: gate && fields, gate: structuredClone({ ...fields, condition: asGroup(fields.condition) }) };
+  place.keep(draft);
 }
 
 /** Discard the changes. */
-export const leave = () => {
+function discard() {
   draft = null;
-};
+  place.discard();
+}
 
 /** The form for the edited gate; `now` is the saved one. */
 export function form({ draw, refresh, go }, now = null) {
   const { gate, before } = draft;
+  if (now) takeOver(now);
+  place.keep(draft);
   const set = (name) => (event) => {
     gate[name] = event.currentTarget.value;
     draw();
@@ -77,7 +92,7 @@ export function form({ draw, refresh, go }, now = null) {
     const { name, condition, ...others } = gate;
     if (before && !(await askToConfirm(`Save gate ${name}? It opens at once if its conditions hold.`, "Save"))) return;
     try {
-      await post(`/api/gates/${encodeURIComponent(name)}/set`, {
+      await change(`gate ${name}`, `/api/v1/gates/${encodeURIComponent(name)}/set`, {
         ...others,
         hold_returned: gate.rearm === "empty" && gate.hold_returned,
         admit_late: gate.rearm === "empty" && gate.admit_late,
@@ -86,12 +101,12 @@ export function form({ draw, refresh, go }, now = null) {
         is_new: !before,
         keep: true,
       });
-      draft = null;
+      discard();
       notify(`${name} is saved`);
       if (before) refresh();
       else go(`/gates/${name}`, { replace: true });
     } catch (error) {
-      notify(errorText(error), "bad");
+      notify(errorText(error, `gate ${name}`), "bad");
     }
   };
   return h(
@@ -136,7 +151,7 @@ export function form({ draw, refresh, go }, now = null) {
         {
           type: "button",
           onclick: () => {
-            leave();
+            discard();
             if (before) draw();
             else go("/gates");
           },
@@ -145,6 +160,19 @@ export function form({ draw, refresh, go }, now = null) {
       ),
     ),
   );
+}
+
+/** Take the saved value of each setting that was not edited, so that only changes of the same setting conflict. */
+function takeOver(now) {
+  const { gate, before } = draft;
+  const saved = fieldsOf(now);
+  for (const name of Object.keys(before)) {
+    const edited = name === "condition" ? plain(gate.condition) : gate[name];
+    const [was, is] = [before[name], saved[name]].map((each) => JSON.stringify(each));
+    if (was === is || JSON.stringify(edited) !== was) continue;
+    before[name] = saved[name];
+    gate[name] = name === "condition" ? structuredClone(asGroup(saved[name])) : saved[name];
+  }
 }
 
 /** What happens to the gate if the form is saved now. */

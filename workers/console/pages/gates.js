@@ -9,13 +9,13 @@ const SLOTS_MAX = 50;
 
 export const topic = "all"; // conditions can depend on queues and jobs
 export const title = () => "Gates";
-export const load = () => get("/api/gates");
+export const load = () => get("/api/v1/gates");
 
 export function view(gates, _route, { refresh }) {
   return [
     pageHeader(
       "Gates",
-      isAllowed("/api/gates/set") ? h("a", { class: "button strong", href: "/gates/new" }, "New gate") : null,
+      isAllowed("/api/v1/gates/set") ? h("a", { class: "button strong", href: "/gates/new" }, "New gate") : null,
     ),
     gates.length
       ? h(
@@ -39,7 +39,7 @@ export const state = (gate) => badge(gate.state.is_open ? "open" : "shut");
 
 /** The state and conditions of a gate, with the possible actions. */
 export function body(gate, refresh) {
-  const at = `/api/gates/${gate.name}`;
+  const at = `/api/v1/gates/${gate.name}`;
   const shown = { since_unix_ms: gate.state.since_unix_ms };
   const reloads = { onDone: refresh };
   return [

@@ -1,6 +1,6 @@
 // One job: why it waits, its attempts, arguments and result.
 
-import { events, get } from "./api.js";
+import { get } from "./api.js";
 import { h } from "./dom.js";
 import { coloured, logText } from "./log.js";
 import {
@@ -18,24 +18,30 @@ import {
 } from "./components.js";
 import { formatShortDuration, formatDuration, localTimes } from "./format.js";
 import { resumeButton } from "./queues.js";
-import { startForm } from "./start_form.js";
+import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now" };
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
-let log = { id: "", source: null, text: "", attempt: 0 };
+const LOG_MS = 1_000; // between two requests for the log
+let log = null; // {id, attempt, text, problem, nextAt}
 
 export const topic = "all"; // its start and its progress are among the keys of its worker
 export const title = ({ name }) => `Job ${name}`;
-export const load = ({ name, query }) =>
-  get(`/api/jobs/${encodeURIComponent(name)}${query.has("full") ? "?full" : ""}`);
+
+export async function load({ name, query }) {
+  const job = await get(`/api/v1/jobs/${encodeURIComponent(name)}/details?full=${query.has("full")}`);
+  const args = (job.job ?? job.ending)?.args;
+  const start = args && (await startDraft({ name: job.name, args, queue: job.queue, like: job.id }));
+  return { ...job, start, hasSamples: job.state === "held" }; // for its log
+}
 
 export function view(job, { query }, { refresh, go, draw }) {
   const { ending } = job;
   const actionFor = (action) =>
     actionButton(
       LABELS[action],
-      `/api/jobs/${action}`,
+      `/api/v1/bulk/jobs/${action}`,
       { ids: [job.id], only_dead: job.state === "dead" },
       {
         style: action === "retry" ? "strong" : "",
@@ -104,7 +110,7 @@ export function view(job, { query }, { refresh, go, draw }) {
           " to read or copy them",
         )
       : args
-        ? startForm("Start a copy", { name: job.name, args, queue: job.queue, like: job.id }, go)
+        ? startForm("Start a copy", job.start, { go, draw })
         : null,
   ];
 }
@@ -198,36 +204,26 @@ function attempt(each, at, shownCause, hasResult) {
   );
 }
 
-/** The log of the running attempt, as it is written. */
-function liveLog(job, draw) {
-  if (log.id !== job.id || !log.source) {
-    log.source?.close();
-    const current = {
-      id: job.id,
-      source: events(`/api/jobs/${encodeURIComponent(job.id)}/log`),
-      text: "",
-      attempt: 0,
-    };
-    log = current;
-    current.source.addEventListener("log", (event) => {
-      const piece = JSON.parse(event.data);
-      if (piece.attempt !== current.attempt) current.text = "";
-      current.attempt = piece.attempt;
-      current.text = (current.text + piece.text).slice(-100_000);
-      draw();
-    });
-    current.source.addEventListener("end", (event) => {
-      current.source.close();
-      current.text ||= JSON.parse(event.data).error;
-      draw();
-    });
-    current.source.onerror = () => current.source.close();
-  }
-  return log.text ? h("div", { role: "log", "aria-label": "Log" }, logText(log.text)) : emptyText("The log is empty.");
+/** The log of the running attempt. It is requested beside the page, since a worker may be slow to send it. */
+function liveLog({ id, attempt }, draw) {
+  if (log?.id !== id || log.attempt !== attempt) log = { id, attempt, text: null, problem: "", nextAt: 0 };
+  if (Date.now() >= log.nextAt && !document.hidden) readLog(log).then(draw);
+  return [
+    log.text
+      ? h("div", { role: "log", "aria-label": "Log" }, logText(log.text))
+      : !log.problem && emptyText(log.text === null ? "Loading…" : "The log is empty."),
+    log.problem && h("p", { class: "bad" }, log.problem),
+  ];
 }
 
-/** Close the log when another page is opened. */
-export function leave() {
-  log.source?.close();
-  log = { id: "", source: null, text: "", attempt: 0 };
+async function readLog(current) {
+  current.nextAt = Infinity;
+  try {
+    const { text } = await get(`/api/jobs/${encodeURIComponent(current.id)}/log/last`);
+    current.problem = text === null ? "Its worker has not sent the log." : "";
+    current.text = text ?? current.text;
+  } catch (error) {
+    current.problem = `The log cannot be read: ${error.message}`;
+  }
+  current.nextAt = Date.now() + LOG_MS;
 }

@@ -55,13 +55,13 @@ export const enter = () => {
 export async function load({ query }, show) {
   const wanted = apiQuery(query);
   wanted.set("order", "newest");
-  let [found, { queues, count }] = await Promise.all([get(`/api/jobs?${wanted}`), get("/api/queues")]);
+  let [found, { queues, count }] = await Promise.all([get(`/api/v1/jobs?${wanted}`), get("/api/v1/queues")]);
   const all = found.left;
   while (found.after && found.jobs.length < PAGE_JOBS) {
     if (!show({ ...found, queues, searching: { all, left: found.left }, isSettled: true })) break;
     wanted.set("after", found.after);
     wanted.set("limit", String(PAGE_JOBS - found.jobs.length));
-    const more = await get(`/api/jobs?${wanted}`);
+    const more = await get(`/api/v1/jobs?${wanted}`);
     found = { ...more, jobs: [...found.jobs, ...more.jobs], isSettled: true };
   }
   return { ...found, queues, hasAllQueues: queues.length === count };
@@ -209,7 +209,7 @@ function filters(data, query, { go }) {
 
 function actionBar(data, query, states, tools) {
   const possible = Object.keys(ACTIONS)
-    .filter((act) => isAllowed(`/api/jobs/${act}`, query.get("queue")))
+    .filter((act) => isAllowed(`/api/v1/bulk/jobs/${act}`, query.get("queue")))
     .filter((act) => !states.length || states.some((state) => ACTIONS[act].includes(state)));
   const areDead = data.jobs.every((job) => job.state === "dead" || !selected.has(job.id));
   const all = data.jobs.length > 0 && data.jobs.every((job) => selected.has(job.id));
@@ -234,7 +234,7 @@ function actionBar(data, query, states, tools) {
       ? possible.map((act) =>
           actionButton(
             `${name(act)} ${selected.size}`,
-            `/api/jobs/${act}`,
+            `/api/v1/bulk/jobs/${act}`,
             { ids: [...selected], only_dead: areDead },
             {
               question: `${name(act)} ${plural(selected.size, "job")}?`,
@@ -271,7 +271,7 @@ async function actOnAll(pressed, act, query, tools) {
     let total = 0,
       after = "";
     do {
-      const part = await get(`/api/jobs/count?${new URLSearchParams([...wanted, ["after", after]])}`);
+      const part = await get(`/api/v1/bulk/jobs/count?${new URLSearchParams([...wanted, ["after", after]])}`);
       match.until_revision ??= part.revision;
       total += part.count;
       after = part.after;
@@ -283,7 +283,7 @@ async function actOnAll(pressed, act, query, tools) {
     let done = 0,
       refused = 0;
     do {
-      const response = await post(`/api/jobs/${act}`, { match, after });
+      const response = await post(`/api/v1/bulk/jobs/${act}`, { match, after });
       done += response.done;
       refused += response.refused.length;
       after = response.after;
@@ -323,14 +323,14 @@ function list(jobs, { draw, refresh }) {
     job.state === "dead"
       ? actionButton(
           "Retry",
-          "/api/jobs/retry",
+          "/api/v1/bulk/jobs/retry",
           { ids: [job.id] },
           { onDone: refresh, queue: job.queue, question: `Retry ${job.name}?` },
         )
       : ACTIONS.cancel.includes(job.state)
         ? actionButton(
             "Cancel",
-            "/api/jobs/cancel",
+            "/api/v1/bulk/jobs/cancel",
             { ids: [job.id] },
             { onDone: refresh, queue: job.queue, question: `Cancel ${job.name}?` },
           )

@@ -33,7 +33,7 @@ export function journal(job, query, refresh) {
   const selected =
     rows.find((row) => keyOf(row) === query.get("step")) ?? rows.findLast((row) => row.can_answer) ?? rows.at(-1);
   const act = (label, action, body, question, done = undefined) =>
-    actionButton(label, `/api${page}/${action}`, body, { question, done, onDone: refresh });
+    actionButton(label, `/api/v1${page}/${action}`, body, { question, done, onDone: refresh });
   const resolve = (label, choice, question) =>
     choices.includes(choice) && act(label, "resolve", { choice, last_change }, question);
   const unlessOffered = (command, signal) => (rows.some((row) => row.signal === signal) ? "" : command);
@@ -181,8 +181,8 @@ function actions(job, row, act) {
   const send = row.signal
     ? act(
         "Send",
-        "signal",
-        () => ({ signal: row.signal, value: value() }),
+        "signals",
+        () => ({ name: row.signal, value: value() }),
         `Send the signal ${row.signal}?`,
         "The signal is sent. If the function refuses its value, the wait says why.",
       )

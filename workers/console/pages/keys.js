@@ -31,8 +31,8 @@ export async function load({ query }) {
   const scope = withQuery("/keys", { key, prefix });
   const known = feed.scope === scope ? feed : NO_FEED;
   const [data, news] = await Promise.all([
-    get(withQuery(key ? "/api/keys/history" : "/api/keys", { key, prefix, after })),
-    get(withQuery("/api/keys/changes", { key, prefix, since: known.revision })),
+    get(withQuery(key ? "/api/v1/keys/history" : "/api/v1/keys", { key, prefix, after })),
+    get(withQuery("/api/v1/keys/changes", { key, prefix, since: known.revision })),
   ]);
   const changes = [...news.changes, ...known.changes].slice(0, CHANGES_SHOWN);
   feed = { scope, revision: news.revision, changes, isCut: known.isCut || news.is_cut };

@@ -8,7 +8,7 @@ import { icon } from "./icons.js";
 
 export const hasSamples = true;
 export const title = ({ name }) => `Lease ${name}`;
-export const load = ({ name, query }) => get(`/api/leases/${encodeURIComponent(name)}?${query}`);
+export const load = ({ name, query }) => get(`/api/v1/leases/${encodeURIComponent(name)}?${query}`);
 
 export function view(lease, route) {
   if (lease.remaining_ms < 0) return [pageHeader(title(route)), emptyText("This lease has ended, or never existed.")];

@@ -8,7 +8,7 @@ import { formatDuration, plural } from "./format.js";
 
 export const hasSamples = true;
 export const title = () => "Leases";
-export const load = ({ query }) => get(withQuery("/api/leases", { after: query.get("after") }));
+export const load = ({ query }) => get(withQuery("/api/v1/leases", { after: query.get("after") }));
 
 const COLUMNS = [
   ["lease", (lease) => leaseLink(lease.id), "short"],

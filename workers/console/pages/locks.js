@@ -15,7 +15,7 @@ export const title = () => "Locks and elections";
 
 /** Search until a page is full or no key is left. A search that needs several requests is not repeated by itself. */
 export async function load({ query }, show) {
-  const read = (after) => get(withQuery("/api/locks", { prefix: query.get("prefix"), after }));
+  const read = (after) => get(withQuery("/api/v1/locks", { prefix: query.get("prefix"), after }));
   let found = await read(query.get("after"));
   while (found.after && found.locks.length < PAGE_LOCKS && show({ ...found, isSearching: true, isSettled: true })) {
     const more = await read(found.after);

@@ -1,27 +1,29 @@
 // Shows the page for the current URL, and updates it when the cluster changes.
 
-import { BASE_PATH, clearSession, events, getSession, loadRights, post } from "./api.js";
-import { askToConfirm, errorText, link, notify } from "./components.js";
+import { BASE_PATH, clearSession, get, getSession, loadRights, post } from "./api.js";
+import { errorText, link, notify } from "./components.js";
 import { h, morph } from "./dom.js";
+import { hasUnkeptDrafts } from "./drafts.js";
+import { formatClock, zone } from "./format.js";
 import { logInPage } from "./log_in.js";
 import { backLink, drawNav, drawSettings, startShell, TITLES } from "./shell.js";
+import { drawStatus, status } from "./status.js";
 
 // The page at /jobs is jobs.js, that of one job is job.js. Each page exports title(route), topic (of its
 // live updates), load(route) → data, and view(data, route, tools) → nodes, where the tools are draw(),
-// refresh() and go(). It can export enter(route), leave(), isUnsaved(), and hasSamples. Loading can take long:
+// refresh() and go(). It can export enter(route), leave(), and hasSamples. Loading can take long:
 // load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
-// A page with hasSamples is loaded again every two seconds, and needs no topic.
+// A page with hasSamples, or whose data has it, is loaded again every two seconds, and needs no topic.
 const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions", "leases"]; // these also have a page for a single one
-const REDRAW_MS = 10_000; // keeps texts such as "5 s ago" current
+const ASK_MS = 500; // between two questions for news
+const NEWS_MS = 10_000; // timeout of such a question
+const RELOAD_MS = 10_000; // without news too: much depends on the time, or lies outside the topic
 const SAMPLE_MS = 2_000;
-const RECONNECT_MS = 2_000;
 const PRELOAD_MS = 2_000; // then all pages are loaded, so that they can be opened if the console is gone
 
 const main = document.getElementById("main");
-const live = document.getElementById("live");
-let shown = null; // {page, route, data}
+let shown = null; // {page, route, data, news, loadedAt}
 let latestRoute = null; // of the last call of open()
-let updates = null; // the EventSource
 let loading = false,
   isOutdated = false;
 
@@ -53,13 +55,15 @@ async function open({ anew = false } = {}) {
   try {
     page = await findPage(route);
   } catch {
-    showStatus("The console does not answer. Reload the page.", true);
+    notify("The console does not answer. Reload the page.", "bad");
     return;
   }
   if (route !== latestRoute) return; // another page was opened in the meantime
   const isSamePage = !anew && shown?.page === page && shown?.route.name === route.name;
   const before = shown;
-  shown = { page, route, data: isSamePage ? before.data : null };
+  shown = { page, route, data: isSamePage ? before.data : null, loadedAt: 0 };
+  Object.assign(status, { failure: "", isShown: isSamePage && status.isShown });
+  drawStatus();
   const title = page ? page.title(route) : "Not found";
   document.title = `${title} · coord`;
   drawNav(route.part);
@@ -74,13 +78,16 @@ async function open({ anew = false } = {}) {
     page.enter?.(route);
   }
   shown.scrollY = history.state?.scrollY;
-  listen(page.topic);
   await refresh();
 }
 
 /** Load the data of the page again; once at a time, and once more if something changed meanwhile. */
 async function refresh({ isNews = false } = {}) {
-  if (isNews && shown?.data?.isSettled) return; // too costly to repeat for each change
+  if (isNews && shown?.data?.isSettled && !status.failure) {
+    shown.loadedAt = Date.now();
+    draw(); // its times; loading is too costly to repeat for each change
+    return;
+  }
   if (loading) {
     isOutdated = true;
     return;
@@ -88,6 +95,7 @@ async function refresh({ isNews = false } = {}) {
   loading = true;
   do {
     isOutdated = false;
+    status.behindSince ||= Date.now();
     const current = shown;
     try {
       const show = (data) => {
@@ -97,33 +105,40 @@ async function refresh({ isNews = false } = {}) {
         return true;
       };
       const [data] = await Promise.all([current.page.load(current.route, show), loadRights()]);
-      if (current === shown && !current.page.topic) showStatus("live");
       if (!show(data)) isOutdated = true;
-      else if (data.isSettled) isOutdated = false;
+      else {
+        if (data.isSettled) isOutdated = false;
+        const remark = data.isSettled ? `as of ${formatClock(Date.now(), zone)}` : "";
+        Object.assign(status, { failure: "", remark, isShown: true, behindSince: 0 });
+      }
     } catch (error) {
       if (current !== shown) isOutdated = true;
       else if (error.status === 401) showLogIn(current);
-      else if (!current.data || [400, 403].includes(error.status)) {
-        current.data = null;
-        main.replaceChildren(h("h1", null, current.page.title(current.route)), h("p", { class: "bad" }, error.message));
-      } else if (!current.page.topic) showStatus(`This page is out of date, and tries again: ${error.message}`, true);
+      else showFailure(current, error);
     }
+    current.loadedAt = Date.now();
+    drawStatus();
   } while (isOutdated && shown.page);
   loading = false;
 }
 
-/** Follow what changes without any news, such as the waiting time in a stuck queue, or the time left of a lease. */
-function sample() {
-  if (!shown?.page?.hasSamples || document.hidden || loading || main.querySelector(".log-in")) return;
-  const awaitsNews = shown.page.topic && document.body.classList.contains("lost");
-  if (!awaitsNews) refresh({ isNews: true });
+/** A refusal replaces the page. After any other failure its content stays, under a warning. */
+function showFailure(current, error) {
+  const isRefusal = [400, 403, 404, 422].includes(error.status);
+  status.failure = isRefusal ? "" : error.message.replace(/\.?$/, ".");
+  if (current.data && !isRefusal) return;
+  current.data = null;
+  status.isShown = false;
+  const reason = error.status === 403 ? `Your role does not cover this page: ${error.message}` : error.message;
+  morph(main, h("main", null, h("h1", null, current.page.title(current.route)), h("p", { class: "bad" }, reason)));
 }
 
 /** Show the log-in form in place of the page. */
 function showLogIn(current) {
-  listen(null);
-  showStatus("");
+  Object.assign(status, { outage: "", failure: "", isShown: false });
+  drawStatus();
   if (main.querySelector(".log-in")) return;
+  clearSession();
   current.data = null; // it may belong to the previous user
   main.replaceChildren(logInPage(restart));
   main.querySelector("input").focus();
@@ -169,63 +184,67 @@ async function drawUser() {
 
 // --- live updates ------------------------------------------------------------------------------
 
-/** Receive the updates of a topic instead of the previous one; null for none. */
-function listen(topic) {
-  if (updates && updates.topic === topic && updates.readyState !== EventSource.CLOSED) return;
-  updates?.close();
-  updates = null;
-  if (document.hidden || !topic) return;
-  const source = Object.assign(events(`/api/live?topic=${topic}`), { topic });
-  source.addEventListener("news", (event) => {
-    const { lost, log_in: needsLogIn } = JSON.parse(event.data);
-    showStatus(
-      !lost ? "live" : needsLogIn ? "" : `The cluster does not answer (${lost}). This page reconnects by itself.`,
-      Boolean(lost) && !needsLogIn,
-    );
-    if (!lost || needsLogIn) refresh({ isNews: true });
-  });
-  source.onerror = () => {
-    if (source !== updates) return;
-    showStatus("The console does not answer. This page reconnects by itself.", true);
-    if (source.readyState === EventSource.CLOSED) setTimeout(() => source === updates && listen(topic), RECONNECT_MS);
-  };
-  updates = source;
+/** Ask for news with short requests. A browser has only six connections for all its tabs, so none is kept. */
+async function follow() {
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, ASK_MS));
+    const current = shown;
+    if (!current?.page || document.hidden || main.querySelector(".log-in")) continue;
+    status.askingSince = Date.now();
+    const hasNews = await askForNews(current);
+    status.askingSince = 0;
+    if (current !== shown || status.outage) continue;
+    const isSampled = current.page.hasSamples || current.data?.hasSamples || status.failure;
+    const isDue = !loading && Date.now() - current.loadedAt > (isSampled ? SAMPLE_MS : RELOAD_MS);
+    if (hasNews || isDue) refresh({ isNews: true });
+    else if (main.querySelector("[data-held]")) draw();
+  }
 }
 
-function showStatus(text, isProblem = false) {
-  document.body.classList.toggle("lost", isProblem);
-  if (live.textContent !== text) live.textContent = text;
+/** Whether something has changed since the last call; notes an outage in the status. */
+async function askForNews(current) {
+  const { topic } = current.page;
+  status.outage &&= topic ? status.outage : "";
+  if (!topic) return false;
+  try {
+    const { watch, number, lost, log_in: needsLogIn } = await get(`/api/live/last?topic=${topic}`, NEWS_MS);
+    status.outage = lost && !needsLogIn ? `The cluster does not answer (${lost}).` : "";
+    const before = current.news;
+    current.news = `${watch} ${number}`;
+    return current.news !== before;
+  } catch (error) {
+    const isRefusal = [401, 403].includes(error.status); // loading the page shows it
+    status.outage = isRefusal ? "" : error.message;
+    current.news = "";
+    return isRefusal;
+  }
 }
 
 document.addEventListener("visibilitychange", () => {
-  if (document.hidden)
-    updates?.close(); // a browser has only few connections for all its tabs
-  else if (shown?.page) listen(shown.page.topic);
+  if (!shown) return;
+  status.behindSince = 1; // until it has been loaded again
+  shown.loadedAt = 0;
+  drawStatus();
 });
 
-document.addEventListener("click", async (event) => {
+document.addEventListener("click", (event) => {
   const target = /** @type {Element} */ (event.target).closest("a[href^='/']");
   if (!target || event.defaultPrevented || event.button || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  if (shown?.page?.isUnsaved?.() && !(await askToConfirm("Your changes are not saved. Discard them?", "Discard")))
-    return;
   go(target.getAttribute("href").slice(BASE_PATH.length));
   if (target.closest("nav")) main.focus({ preventScroll: true });
 });
-addEventListener("beforeunload", (event) => shown?.page?.isUnsaved?.() && event.preventDefault());
-addEventListener("popstate", () => {
-  if (shown?.page?.isUnsaved?.()) notify("Your changes were not saved.", "bad");
-  open();
-});
+addEventListener("beforeunload", (event) => hasUnkeptDrafts() && event.preventDefault());
+addEventListener("popstate", () => open());
 history.scrollRestoration = "manual";
-setInterval(draw, REDRAW_MS);
-setInterval(sample, SAMPLE_MS);
+setInterval(drawStatus, ASK_MS);
 startShell();
 open();
+follow();
 setTimeout(
   () => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]),
   PRELOAD_MS,
 );
 drawUser()
   .then(() => drawSettings(draw))
-  .catch((error) => showStatus(error.message, true));
+  .catch((error) => notify(error.message, "bad"));

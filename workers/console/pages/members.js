@@ -8,7 +8,7 @@ import { icon } from "./icons.js";
 
 export const hasSamples = true;
 export const title = () => "Members";
-export const load = () => get("/api/members");
+export const load = () => get("/api/v1/members");
 
 export function view({ members, listed, leader }) {
   const absent = listed.filter((each) => !members.some((member) => member.name === each.name));

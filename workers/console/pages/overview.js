@@ -13,7 +13,7 @@ const UPCOMING_SHOWN = 2;
 export const topic = "all";
 export const hasSamples = true;
 export const title = () => "Overview";
-export const load = () => get("/api/overview");
+export const load = () => get("/api/v1/overview");
 
 export function view(data, _route, { refresh }) {
   const { needs } = data;

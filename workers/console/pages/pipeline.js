@@ -6,24 +6,27 @@ import { displayJson } from "./json.js";
 import { conditions } from "./gates.js";
 import { absoluteTime, actionButton, badge, facts, link, pageHeader, section } from "./components.js";
 import { formatShortDuration, plural } from "./format.js";
-import { stageGraph } from "./stage_graph.js";
+import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
 
 const FAILED_SHOWN = 10;
+const FAILED_STAGES_SHOWN = 5;
 const ENDED = ["done", "failed", "cancelled", "skipped"];
 
 export const topic = "all"; // the progress of a stage is that of its jobs
 export const title = ({ name }) => `Pipeline ${name}`;
+export const enter = resetGraph;
 
 /** The query names the selected `stage`, the job `after` which its list begins, and the selected `job`. */
 export async function load({ name, query }) {
-  const data = await get(`/api/pipelines/${name}?brief=1`);
-  const urgent = ["failed", "gate", "running", "cancelled"].flatMap((state) =>
+  const data = await get(`/api/v1/pipelines/${name}/details?brief=true`);
+  const others = ["failed", "gate", "running", "cancelled"].flatMap((state) =>
     data.stages.filter((each) => stateOf(data, each) === state),
   );
+  const urgent = [...failedStages(data), ...others];
   const selected = data.stages.find((each) => each.name === query.get("stage")) ?? urgent[0] ?? data.stages.at(-1);
-  const at = `/api/pipelines/${name}/stages/${encodeURIComponent(selected.name)}`;
+  const at = `/api/v1/pipelines/${name}/stages/${encodeURIComponent(selected.name)}`;
   const after = query.get("after") ?? "";
   const unlessGone = (error) => (error.status === 404 ? null : Promise.reject(error)); // its stage may run anew
   const [page, job] = await Promise.all([
@@ -33,9 +36,9 @@ export async function load({ name, query }) {
   return { ...data, selected, after, page, job };
 }
 
-export function view(data, _route, { refresh }) {
-  const at = `/api/pipelines/${data.id}`;
-  const reloads = { onDone: refresh };
+export function view(data, _route, { refresh, draw }) {
+  const at = `/api/v1/pipelines/${data.id}`;
+  const reloads = { onDone: refresh, subject: data.title };
   const runs = ["running", "stopping"].includes(data.state);
   const cleansUp =
     runs &&
@@ -47,8 +50,8 @@ export function view(data, _route, { refresh }) {
         stage.signals.map((signal) =>
           actionButton(
             `Approve ${signal}`,
-            `${at}/signal`,
-            { signal },
+            `${at}/signals`,
+            { name: signal },
             { question: `Approve ${signal} for ${data.title}?`, style: "strong", ...reloads },
           ),
         ),
@@ -90,12 +93,46 @@ export function view(data, _route, { refresh }) {
       ["Parameters", Object.keys(data.info?.params ?? {}).length > 0 && h("code", null, displayJson(data.info.params))],
       ["ID", h("code", null, data.id)],
     ),
-    data.cause ? h("p", { class: "bad" }, data.cause) : null,
+    failure(data) ?? (data.cause ? h("p", { class: "bad" }, data.cause) : null),
     stageGraph(
       data.stages.map((stage) => ({ ...stage, ...summary(data, stage), isSelected: stage === data.selected })),
+      draw,
     ),
     section("Timeline", timeAxis(data.stages.map((stage) => stageRow(data, stage, refresh)))),
   ];
+}
+
+/** Whether the jobs of a stage that did not succeed were all cancelled, as after the failure of another. */
+const isOnlyCancelled = (stage) =>
+  stage.failures > 0 && Object.values(stage.failed).every((state) => state === "cancelled");
+
+/** The stages that have failed by themselves, the earliest first. */
+const failedStages = (data) =>
+  data.stages
+    .filter((stage) => stage.state === "failed" && !isOnlyCancelled(stage))
+    .sort((a, b) => a.since_unix_ms - b.since_unix_ms);
+
+/** The error of the selected stage if that has failed, or else of the first that has. */
+function failure(data) {
+  const failed = failedStages(data);
+  const stage = failed.includes(data.selected) ? data.selected : failed[0];
+  if (!stage) return null;
+  const error = stage.errors.find((each) => stage.failed[each.job] !== "cancelled");
+  const others = failed.filter((each) => each !== stage);
+  return h(
+    "section",
+    { class: "failed stage-failure" },
+    h("h2", null, "Stage ", link(pathTo(data, stage, error ? { job: error.job } : {}), stage.name), " has failed"),
+    h("pre", { tabindex: 0 }, error ? `${error.name} ${displayJson(error.args)}\n${error.cause}` : stage.cause),
+    others.length > 0 &&
+      h(
+        "p",
+        null,
+        "Also failed: ",
+        others.slice(0, FAILED_STAGES_SHOWN).map((each, at) => [at > 0 && ", ", link(pathTo(data, each), each.name)]),
+        others.length > FAILED_STAGES_SHOWN && ` and ${others.length - FAILED_STAGES_SHOWN} more`,
+      ),
+  );
 }
 
 const pathTo = (data, stage, more = {}) =>
@@ -167,9 +204,9 @@ function details(data, stage, refresh) {
   const retry = (label, body, question) =>
     actionButton(
       label,
-      `/api/pipelines/${data.id}/retry`,
+      `/api/v1/pipelines/${data.id}/retry`,
       { stage: stage.name, ...body },
-      { question, onDone: refresh },
+      { question, onDone: refresh, subject: data.title },
     );
   const when = { failure: "only after a failure", always: "also after a failure or a cancel" };
   const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
@@ -222,6 +259,6 @@ function progress(stage) {
   return [
     `${stage.done} of ${plural(all, "job")} done`,
     stage.open ? `, ${stage.open} open` : "",
-    failed ? `, ${failed} failed` : "",
+    failed ? `, ${failed} ${isOnlyCancelled(stage) ? "cancelled" : "failed"}` : "",
   ].join("");
 }

@@ -12,8 +12,8 @@ export async function load({ query }) {
   const after = query.get("running");
   const text = query.get("text") ?? "";
   const [running, ended] = await Promise.all([
-    get(`/api/pipelines${after ? `?after=${encodeURIComponent(after)}` : ""}`), // without a query it is preloaded
-    get(`/api/pipelines?ended&order=newest&${new URLSearchParams({ after: query.get("ended") ?? "", text })}`),
+    get(`/api/v1/pipelines${after ? `?after=${encodeURIComponent(after)}` : ""}`),
+    get(`/api/v1/pipelines?ended=true&order=newest&${new URLSearchParams({ after: query.get("ended") ?? "", text })}`),
   ]);
   return { running, ended, text };
 }

@@ -1,6 +1,6 @@
 // One queue: its jobs, why it is closed, and its last day.
 
-import { get } from "./api.js";
+import { get, getIfAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { activityTable } from "./activity.js";
 import { absoluteTime, badge, facts, link, pageHeader, section } from "./components.js";
@@ -14,17 +14,14 @@ export const title = ({ name }) => `Queue ${name}`;
 
 export async function load({ name }) {
   const own = encodeURIComponent(name);
-  const paths = [
-    `queues/${own}`,
-    `statistics?queue=${own}`,
-    `functions?queue=${own}`,
-    `errors?queue=${own}`,
-    `activity?kind=queue&name=${own}&limit=10`,
-    "limits",
-  ];
-  const [queue, statistics, functions, { groups }, { records }, limits] = await Promise.all(
-    paths.map((path) => get(`/api/${path}`)),
-  );
+  const [queue, statistics, functions, { groups }, { records }, limits] = await Promise.all([
+    get(`/api/v1/queues/${own}`),
+    getIfAllowed(`/api/v1/statistics?queue=${own}`),
+    getIfAllowed(`/api/v1/functions?queue=${own}`, []),
+    get(`/api/v1/errors?queue=${own}`),
+    getIfAllowed(`/api/v1/activity?kind=queue&name=${own}&limit=10`, { records: [] }),
+    getIfAllowed("/api/v1/limits", []),
+  ]);
   return { queue, statistics, functions, groups, records, limit: limits.find((each) => each.name === `queue.${name}`) };
 }
 
@@ -50,7 +47,7 @@ export function view({ queue, statistics, functions, groups, records, limit }, r
         word,
         queue.counts[state] && link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])),
       ]),
-      ["Workers", workerLinks(statistics.workers)],
+      ["Workers", workerLinks(queue.served_by)],
       ["Limit", limit && `${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`],
     ),
     lastDay(statistics),

@@ -1,11 +1,12 @@
 // Queues and limits.
 
-import { get, isAllowed, post } from "./api.js";
+import { get, isAllowed } from "./api.js";
 import { formValues, h } from "./dom.js";
 import {
   actionButton,
   askToConfirm,
   badge,
+  change,
   emptyText,
   errorText,
   link,
@@ -29,7 +30,7 @@ export const topic = "all";
 export const title = () => "Queues and limits";
 
 export async function load({ query }) {
-  const paths = [`/api/queues${query.size ? `?${query}` : ""}`, "/api/limits", "/api/celery"];
+  const paths = [`/api/v1/queues${query.size ? `?${query}` : ""}`, "/api/v1/limits", "/api/v1/celery"];
   const [queues, limits, celery] = await Promise.all(paths.map((path) => get(path)));
   return { ...queues, limits, celery };
 }
@@ -129,6 +130,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
                         {},
                         {
                           question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`,
+                          subject: `limit ${limit.name}`,
                           onDone: refresh,
                         },
                       )
@@ -139,23 +141,23 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
             limits,
           )
         : emptyText("There are no limits."),
-      isAllowed("/api/limits/set") ? form(queues, refresh) : null,
+      isAllowed("/api/v1/limits/set") ? form(queues, refresh) : null,
     ),
   ];
 }
 
 export function resumeButton(label, name, options = {}) {
   const question = `Resume queue ${name}? Its waiting jobs then start.`;
-  return actionButton(label, `/api/queues/${name}/resume`, {}, { question, ...options });
+  return actionButton(label, `/api/v1/queues/${name}/resume`, {}, { question, ...options });
 }
 
 export const pauseButton = (queue, refresh) =>
   "pause" in queue.shut
     ? resumeButton("Resume", queue.name, { style: "strong", onDone: refresh })
-    : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { onDone: refresh });
+    : actionButton("Pause", `/api/v1/queues/${queue.name}/pause`, {}, { onDone: refresh });
 
 // The server would take a slash for the end of the name, even an encoded one.
-const limitPath = (name) => `/api/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;
+const limitPath = (name) => `/api/v1/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;
 
 function form(queues, refresh) {
   const save = async (event) => {
@@ -166,15 +168,17 @@ function form(queues, refresh) {
       concurrency: Number(fields.concurrency),
       rate: Number(fields.rate),
       period_ms: Math.round(Number(fields.per) * 1000),
+      burst: Number(fields.burst),
+      cost: fields.cost.trim(),
     };
     if (!(await askToConfirm(`Set the limit ${fields.limit}? This replaces any rule that it has.`, "Save"))) return;
     try {
-      const limit = await post(`${limitPath(fields.limit)}/set`, rule);
+      const limit = await change(`limit ${fields.limit}`, `${limitPath(fields.limit)}/set`, rule);
       notify(`${limit.name}: ${limit.text}`);
       target.reset();
       refresh();
     } catch (error) {
-      notify(errorText(error), "bad");
+      notify(errorText(error, `limit ${fields.limit}`), "bad");
     }
   };
   const field = (label, name, value, more) =>
@@ -200,6 +204,16 @@ function form(queues, refresh) {
       field("Jobs at the same time (0 for no limit)", "concurrency", 0, integer),
       field("Jobs started per period (0 for no limit)", "rate", 0, integer),
       field("Period in seconds", "per", 1, { type: "number", min: 0.001, step: "any" }),
+      field("Jobs started at once after a quiet time (0 to follow the rate)", "burst", 0, integer),
+      field(
+        "Cost per job: the argument or header that holds it. The numbers above then count these units",
+        "cost",
+        "",
+        {
+          placeholder: "1 for each job",
+          autocomplete: "off",
+        },
+      ),
       h("div", { class: "acts" }, h("button", { class: "strong" }, "Save")),
     ),
   );

@@ -1,7 +1,7 @@
 // The runs of a schedule as a grid of days by stages, and the form that runs some of the days again.
 
 import { isAllowed, post } from "./api.js";
-import { actionButton, askToConfirm, errorText, notify } from "./components.js";
+import { actionButton, askToConfirm, change, subjectOf, errorText, notify } from "./components.js";
 import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
 import { formValues, h } from "./dom.js";
 import { formatShortDuration, plural } from "./format.js";
@@ -21,7 +21,7 @@ export function resetGrid() {
 export const gridQuery = () => `last=${lastShown}`;
 
 export function runGrid(schedule, { stages, days }, backfill, { draw, refresh }) {
-  const path = `/api/schedules/${schedule.name}/backfill`;
+  const path = `/api/v1/schedules/${schedule.name}/backfill`;
   const today = todayIn(schedule.rule.zone);
   const choose = (first, last) => {
     period = { first, last };
@@ -171,18 +171,14 @@ function progress(path, backfill, refresh) {
 }
 
 function backfillForm(path, revision, today, choose, refresh) {
+  const subject = subjectOf(path, {});
   const start = async (event) => {
     event.preventDefault();
     const { first, last, only, max_running } = formValues(event.currentTarget);
-    const body = {
-      first,
-      last: last || null,
-      failed: only.includes("failed"),
-      missing: only.includes("missing"),
-      max_running: max_running ? Number(max_running) : null,
-    };
+    const period = { first, last: last || null, failed: only.includes("failed"), missing: only.includes("missing") };
+    const body = { ...period, max_running: max_running ? Number(max_running) : null };
     try {
-      const { dues, text } = await post(path, { ...body, dry_run: true });
+      const { dues, text } = await post(`${path}/plan`, period);
       if (!dues.length) notify("This period has no such due time.", "bad");
       else if (
         await askToConfirm(
@@ -195,13 +191,13 @@ function backfillForm(path, revision, today, choose, refresh) {
           ),
         )
       ) {
-        await post(path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
-        notify("The backfill is started");
+        const { warnings } = await change(subject, path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
+        notify([`The backfill of ${subject} is started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
         choose("", "");
         await refresh();
       }
     } catch (error) {
-      notify(errorText(error), "bad");
+      notify(errorText(error, subject), "bad");
     }
   };
   const monday = addDays(today, -weekdayOf(today));

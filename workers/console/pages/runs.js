@@ -28,7 +28,7 @@ function runTable(schedule, runs, refresh) {
   const again = (run) =>
     actionButton(
       "Run again",
-      `/api/schedules/${schedule.name}/run`,
+      `/api/v1/schedules/${schedule.name}/run`,
       { due: run.due, revision: schedule.revision },
       { question: `Run ${run.due_text} again?`, onDone: refresh },
     );

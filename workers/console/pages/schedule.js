@@ -1,12 +1,14 @@
 // One schedule: its form, which shows the due times while the user edits, its runs, and its history.
 
-import { get, post } from "./api.js";
+import { allowedNames, get, isAllowed, post } from "./api.js";
+import { defaultsLeft } from "./argument_fields.js";
 import { h } from "./dom.js";
 import {
   absoluteTime,
   actionButton,
   askToConfirm,
   badge,
+  change,
   emptyText,
   errorText,
   facts,
@@ -16,41 +18,58 @@ import {
   relativeTime,
   section,
 } from "./components.js";
-import { addDays } from "./dates.js";
+import { addDays, formatDay } from "./dates.js";
+import { draftPlace } from "./drafts.js";
 import { plural } from "./format.js";
 import { displayJson } from "./json.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
-import { Draft } from "./schedule_draft.js";
-import { scheduleForm } from "./schedule_form.js";
+import { apiPath, nameOf, pauseBadge, pauseOrResume, pauseUntilButton } from "./schedule_actions.js";
+import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
+import { scheduleForm, verbOf } from "./schedule_form.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
 
-const NEW = "new";
+const NEW = "new"; // the form for a new one, unless a schedule has this name and the query does not ask for the form
 const TYPING_MS = 150; // delay after the last key before the due times are requested
+const NOW_MS = 5_000; // "now" is so far ahead that it has not passed when it is stored
+const ONCE_KEPT_DAYS = "30";
+const SAVES_MAX = 3; // attempts, while others change other settings
+const UNUSED = `preview-${crypto.getRandomValues(new Uint32Array(2)).join("")}`;
 let draft = null;
+let drafted = ""; // its subject
+let place = null; // where it is kept
 let month = ""; // of the calendar; the current one if empty
 let derived = null; // what follows from the form: {job, signature, preview}
 let requests = 0; // for `derived`; only the answer to the last one counts
 let typing = 0;
+let suffix = ""; // of a name that is made up
+let isSaving = false;
 
 export const topic = "all"; // the state of a run is that of its jobs
-export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${name}`);
-export const isUnsaved = () => Boolean(draft?.isEdited);
+export const title = ({ name, query }) =>
+  name === NEW ? (query.has("once") ? "Send once" : "New schedule") : `Schedule ${name}`;
+const isUnsaved = () => Boolean(draft?.isEdited);
 
 export function enter() {
-  [draft, month, derived] = [null, "", null];
+  [draft, drafted, month, derived] = [null, "", "", null];
+  suffix = crypto.getRandomValues(new Uint32Array(1))[0].toString(36).slice(-5);
   resetGrid();
 }
 
 export const leave = () => clearTimeout(typing);
 
-export async function load({ name }) {
-  const at = `/api/schedules/${name}`;
-  const schedule = name === NEW ? { name: "", revision: 0, isNew: true } : await get(at);
+/** For a new schedule, the query can name one that it is `like`, and ask to send it `once`. */
+export async function load({ name, query }) {
+  const schedule = name === NEW ? await newOrStored(query) : await get(apiPath({ name }));
+  const subject = schedule.isNew ? `new schedule ${query}` : `schedule ${name}`;
+  place = await draftPlace(subject);
   if (schedule.removed) return schedule;
-  const { preview } = await derive(isUnsaved() ? draft : new Draft(schedule));
+  // The fields on the page write to the present draft, also while this is loading.
+  if (subject !== drafted) [draft, drafted] = [place.find(Draft.fromJson) ?? firstDraft(schedule, query), subject];
+  draft.rebase(schedule);
+  const { preview } = await derive(draft);
   if (schedule.isNew) return { ...schedule, past: [] };
-  const shownMonth = preview.month || month || new Date().toISOString().slice(0, 7);
+  const [at, shownMonth] = [apiPath(schedule), preview.month || month || new Date().toISOString().slice(0, 7)];
   const [activity, grid, past] = await Promise.all([
     get(`${at}/runs`),
     get(`${at}/grid?${gridQuery()}`),
@@ -59,32 +78,64 @@ export async function load({ name }) {
   return { ...schedule, activity, grid, past: past.days };
 }
 
+async function newOrStored(query) {
+  if (!query.size) {
+    const { schedules } = await get(`/api/v1/schedules?after=nev~&limit=1`); // the first name from "new" on
+    if (schedules[0]?.name === NEW) return get(apiPath({ name: NEW }));
+  }
+  const like = query.get("like") ?? "";
+  return { ...(like && (await get(apiPath({ name: like })))), name: "", revision: 0, isNew: true, like, paused: false };
+}
+
+function firstDraft(schedule, query) {
+  const made = new Draft(schedule);
+  if (schedule.isNew && query.has("once")) {
+    made.set("type", "now");
+    made.set("forget", ONCE_KEPT_DAYS);
+  }
+  return made;
+}
+
+/** A name for a new schedule that the user's role covers. */
+function suggestedName({ schedule, fields }) {
+  const stem = (schedule.like || fields.job || "schedule").replace(/[^\w.@-]/g, "-").slice(0, 80);
+  const prefix = isAllowed(apiPath({ name: `${stem}-${suffix}` }))
+    ? ""
+    : allowedNames("schedules").find((each) => each.endsWith("*"));
+  return `${prefix?.slice(0, -1) ?? ""}${stem}-${suffix}`;
+}
+
 /** Request the parameters of the function in the form, and the due times of its rule. */
 async function derive(current) {
   const [request, { job }] = [++requests, current.fields];
   const [signature, preview] = await Promise.all([
-    derived?.job === job ? derived.signature : get(`/api/signature?job=${encodeURIComponent(job)}`),
-    previewOf(`/api/schedules/${current.schedule.name || NEW}`, current),
+    derived?.job === job && derived.signature.schema
+      ? derived.signature
+      : get(`/api/v1/signature?job=${encodeURIComponent(job)}`),
+    previewOf(current),
   ]);
   if (request === requests || !derived) derived = { job, signature, preview };
   return derived;
 }
 
 /** The due times with the edited rule, or why there are none. The other fields need not be valid yet. */
-async function previewOf(at, current) {
+async function previewOf(current) {
+  const { name, isNew, like } = current.schedule;
+  if (current.kind === "now") return { isNow: true };
   try {
-    return await post(`${at}/preview?month=${month}`, {
-      ...current.ruleSettings(),
-      ...(current.schedule.isNew && { job: "preview" }),
+    const settings = { ...current.ruleSettings(), ...(isNew && !like && { job: "preview" }) };
+    return await post(`${apiPath({ name: name || UNUSED })}/preview?month=${month}`, {
+      settings,
+      ...(like && { like }),
     });
   } catch (error) {
     return { error: error.message };
   }
 }
 
-export function view(data, _route, tools) {
+export function view(data, route, tools) {
   const { refresh, go } = tools;
-  const at = `/api/schedules/${data.name}`;
+  const [at, subject] = [apiPath(data), nameOf(data)];
   if (data.removed) {
     return [
       pageHeader(
@@ -96,34 +147,55 @@ export function view(data, _route, tools) {
       history(data, refresh),
     ];
   }
-  if (!isUnsaved()) draft = new Draft(data);
-  if (data.isNew) return [pageHeader("New schedule"), editor(data, tools)];
+  if (data.isNew)
+    return [
+      pageHeader(title(route)),
+      data.like &&
+        h(
+          "p",
+          { class: "quiet" },
+          "It starts with all settings of ",
+          link(`/schedules/${data.like}`, data.like),
+          ", which stays as it is.",
+        ),
+      editor(data, tools),
+    ];
   const parts = [editor(data, tools), runGrid(data, data.grid, data.activity.backfill, tools)];
   const shown = { revision: data.revision };
   const skipped = data.state.skipped_in_a_row;
   const last = data.activity.runs.at(-1);
+  const copy = (label, query) =>
+    isAllowed("/api/v1/schedules") &&
+    h("a", { class: "button", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
   return [
     pageHeader(
-      [data.name, " ", data.paused ? badge("paused") : null],
+      [h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)],
       actionButton("Run now", `${at}/run`, shown, {
         question: runQuestion(data),
-        onDone: ({ job }) => go(pageOf(job)),
+        subject,
+        onDone: ({ id }) => go(pageOf(id)),
       }),
-      data.paused
-        ? actionButton("Resume", `${at}/resume`, shown, { question: `Resume schedule ${data.name}?`, onDone: refresh })
-        : actionButton("Pause", `${at}/pause`, {}, { onDone: refresh }),
+      copy("Send once…", "&once"),
+      copy("Duplicate", ""),
+      skipButton(data, refresh),
+      pauseUntilButton(data, refresh),
+      pauseOrResume(data, refresh),
       data.undo_to > 0 && restoreButton("Undo the last edit", data, data.undo_to, refresh),
       actionButton("Remove", `${at}/remove`, shown, {
-        question: `Remove schedule ${data.name}? It can be restored.`,
+        question: `Remove ${subject}? It can be restored.`,
+        subject,
         onDone: () => discard(refresh),
       }),
     ),
     h(
       "section",
       null,
+      data.description && h("p", { class: "description", dir: "auto" }, data.description),
       facts(
+        ["Name", data.title && h("code", null, data.name)],
         ["When", data.rule_words],
         ["Next", relativeTime(data.next_unix_ms)],
+        ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
         ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
         ["Not ended", data.unended !== last?.id && data.unended && link(pageOf(data.unended), "an earlier run")],
       ),
@@ -140,10 +212,45 @@ export function view(data, _route, tools) {
   ];
 }
 
+/** The request names the due time, so that it cannot hit the one after it. */
+function skipButton(data, refresh) {
+  const [next, subject] = [data.next[0], nameOf(data)];
+  if (!next || data.paused) return null;
+  const when = `${formatDay(next.there.slice(0, 10))} ${next.there.slice(11, 16)} (${next.zone})`;
+  const options = {
+    question: `Skip ${subject} on ${when}?`,
+    done: `${when} is skipped for ${subject}`,
+    subject,
+    onDone: refresh,
+  };
+  return actionButton("Skip the next one", `${apiPath(data)}/skip`, { due: next.there }, options);
+}
+
+function skips(data, refresh) {
+  const options = {
+    question: `Let ${nameOf(data)} run at the skipped times after all?`,
+    subject: nameOf(data),
+    style: "small",
+    onDone: refresh,
+  };
+  return [
+    data.skips_unix_ms.slice(0, 3).map((each, at) => [at > 0 && ", ", absoluteTime(each, data.rule.zone)]),
+    data.skips_unix_ms.length > 3 && " and more",
+    ` in ${data.rule.zone} `,
+    actionButton("Take back", `${apiPath(data)}/unskip`, {}, options),
+  ];
+}
+
 function editor(stored, tools) {
-  const data = { ...stored, signature: derived.signature, preview: derived.preview };
+  const data = {
+    ...stored,
+    signature: derived.signature,
+    preview: derived.preview,
+    suggestedName: suggestedName(draft),
+  };
   const { draw, refresh } = tools;
   const onChange = () => {
+    place.keep(draft, mayHaveSecrets((draft.edits.args ?? "") + (draft.edits.params ?? ""), derived.signature));
     draw();
     clearTimeout(typing);
     typing = setTimeout(() => derive(draft).then(draw, refresh), TYPING_MS);
@@ -164,35 +271,104 @@ function editor(stored, tools) {
     h(
       "div",
       { class: "previews" },
-      nextTimes(heading, data.preview),
-      !data.preview.error && scheduleMonth(data.preview, data.past, data.paused, showMonth),
+      data.preview.isNow
+        ? h(
+            "aside",
+            null,
+            h("h2", null, "Once, now"),
+            h("p", { class: "quiet" }, "It runs a few seconds after you have confirmed it, and never again."),
+          )
+        : nextTimes(heading, data.preview),
+      data.preview.days && scheduleMonth(data.preview, data.past, data.paused, showMonth),
     ),
   );
 }
 
-/** Show before and after, and then store exactly that: both requests name the revision that was edited. */
 async function save({ refresh, go }) {
-  const { schedule, fields } = draft;
-  const name = schedule.name || fields.name;
-  const at = `/api/schedules/${encodeURIComponent(name)}`;
-  const verb = schedule.isNew ? "Create" : "Save";
+  if (isSaving) return; // a double click
+  isSaving = true;
+  const [current, own] = [draft, place];
+  const name = current.schedule.name || current.fields.name || suggestedName(current);
+  const subject = nameOf({ name, title: current.fields.title.trim() });
   try {
-    const body = { ...draft.settings(), why: fields.why, revision: schedule.revision };
-    const preview = await post(`${at}/preview`, body);
-    if (!preview.changes.length) return notify("Nothing has changed.");
-    if (document.querySelector("dialog[open]")) return; // a double click
-    if (!(await askToConfirm(`${verb} ${name} like this?`, verb, comparison(preview, body, schedule.paused)))) return;
-    await post(`${at}/set`, body);
-    notify(`${name} is saved`);
-    discard(schedule.isNew ? () => go(`/schedules/${name}`, { replace: true }) : refresh);
+    const answer = await (current.schedule.isNew ? create : edit)(current, name, subject);
+    if (!answer) return;
+    own.discard();
+    current.clear();
+    const warnings = answer.warnings.filter((each) => !answer.seen.includes(each));
+    notify(`${subject} is saved${warnings.length ? `, but ${warnings[0]}` : ""}`, warnings.length ? "bad" : "good");
+    if (current.schedule.isNew) go(`/schedules/${name}`, { replace: true });
+    else refresh();
   } catch (error) {
-    notify(errorText(error), "bad");
+    const isTaken = current.schedule.isNew && error.code === "schedule_changed"; // the preview expects none
+    notify(errorText(isTaken ? new Error("This name is taken.") : error, subject), "bad");
+    refresh();
+  } finally {
+    isSaving = false;
+  }
+}
+
+/** Show before and after; return the options of the edit and the warnings, or null unless the person agrees. */
+async function confirmed(current, name, subject, body) {
+  const preview = await post(`${apiPath({ name })}/preview`, body);
+  const { schedule, fields, kind } = current;
+  if (!preview.changes.length) {
+    notify("Nothing has changed.");
+    return null;
+  }
+  if (kind === "now") preview.after = { rule_words: "Once, now" };
+  const defaults =
+    schedule.isNew || body.settings.job ? defaultsLeft(derived.signature.schema, parseObject(fields.args)) : [];
+  const later = preview.repeats_in && h("input", { type: "checkbox", name: "next_period", checked: true });
+  const period = preview.repeats_in === "day" ? "today" : `this ${preview.repeats_in}`;
+  const offer =
+    later && h("label", { class: "choice" }, later, `Leave that run out, so that none is repeated ${period}`);
+  const details = [comparison(preview, body.settings, schedule.paused, derived.signature.schema, defaults), offer];
+  if (!(await askToConfirm(`${verbOf(current)} ${subject} like this?`, verbOf(current), details))) return null;
+  return { seen: preview.warnings, nextPeriod: later ? later.checked : false };
+}
+
+async function create(current, name, subject) {
+  const { like } = current.schedule;
+  const { settings, unset } = current.changes();
+  const body = async () => {
+    const now = current.kind === "now" && {
+      at: new Date((await get("/api/v1/signature")).now_unix_ms + NOW_MS).toISOString(),
+    };
+    return {
+      settings: { ...settings, ...now, ...(like && { paused: false }) },
+      why: current.fields.why,
+      ...(like && { like, unset }),
+    };
+  };
+  const agreed = await confirmed(current, name, subject, { ...(await body()), revision: 0 });
+  return agreed && { ...agreed, ...(await change(subject, "/api/v1/schedules", { name, ...(await body()) })) };
+}
+
+/** Each request names the revision that the edits apply to. If there is a later one, they are applied to that. */
+async function edit(current, name, subject) {
+  const body = () => ({ ...current.changes(), why: current.fields.why, revision: current.schedule.revision });
+  let agreed = null;
+  for (let attempt = 1; ; attempt++) {
+    try {
+      agreed ??= await confirmed(current, name, subject, body());
+      const answer =
+        agreed && (await change(subject, `${apiPath({ name })}/edit`, { ...body(), next_period: agreed.nextPeriod }));
+      return agreed && { ...agreed, ...answer };
+    } catch (error) {
+      if (error.code !== "schedule_changed" || attempt === SAVES_MAX) throw error;
+      const stored = await get(apiPath({ name }));
+      if (stored.removed) throw new Error("It has been removed.");
+      current.rebase(stored);
+    }
   }
 }
 
 /** Forget the edits, and show what is stored. */
 function discard(show) {
-  if (draft) draft.edits = {};
+  place.discard();
+  draft?.clear();
+  if (draft?.schedule.isNew) drafted = "";
   return show();
 }
 
@@ -227,7 +403,7 @@ function restoreButton(label, { name, history, revision = 0 }, to, refresh, styl
   const action = version.removed ? `Remove schedule ${name} again?` : `Restore version ${to} of ${name}?`;
   const question = `${action}${isUnsaved() ? " Your changes in the form are discarded." : ""}`;
   const options = { question, details: changeList(version.restore_changes), style, onDone: () => discard(refresh) };
-  return actionButton(label, `/api/schedules/${name}/undo`, { to, revision }, options);
+  return actionButton(label, `${apiPath({ name })}/undo`, { to, revision }, options);
 }
 
 function history(data, refresh) {

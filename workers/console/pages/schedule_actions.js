@@ -10,9 +10,11 @@ export const nameOf = ({ name, title }) => (title ? `“${title}” (${name})` :
 export const apiPath = ({ name }) => `/api/v1/schedules/${encodeURIComponent(name)}`;
 
 /** The badge of a schedule that is paused, with the end of the pause if it has one. */
-export function pauseBadge({ paused, paused_until_unix_ms: until }) {
+export function pauseBadge({ paused, paused_until_unix_ms: until }, where = undefined) {
   if (paused) return badge("paused");
-  return until ? [badge("paused"), " ", h("small", null, "until ", absoluteTime(until))] : null;
+  return until
+    ? [badge("paused"), " ", h("small", null, "until ", absoluteTime(until, where), where && ` in ${where}`)]
+    : null;
 }
 
 export function pauseOrResume(schedule, refresh) {

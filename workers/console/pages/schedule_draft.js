@@ -8,9 +8,41 @@ import { parseTyped, toJson } from "./json.js";
 export const UNITS_MS = { weeks: 604_800_000, days: 86_400_000, hours: 3_600_000, minutes: 60_000, seconds: 1000 };
 
 const NEW_RULE = { type: "cron", line: "0 8 * * MON-FRI", zone: browserZone };
-const WHEN = { cron: ["line"], every: ["every", "unit", "anchor"], once: ["at"] };
+const WHEN = { cron: ["line"], every: ["every", "unit", "anchor"], once: ["at"], now: [] };
 const CALENDAR = ["zone", "first_day", "last_day", "exclude", "holidays", "days"];
-const OTHERS = ["job", "args", "queue", "overlap", "cancel", "params", "start_by", "finish_by"];
+const OTHERS = [
+  "job",
+  "args",
+  "queue",
+  "overlap",
+  "cancel",
+  "params",
+  "start_by",
+  "finish_by",
+  "title",
+  "description",
+  "forget",
+];
+const OBJECTS = ["args", "params"];
+const KEPT = [
+  "name",
+  "revision",
+  "isNew",
+  "like",
+  "rule",
+  "job",
+  "runs",
+  "queue",
+  "overlap",
+  "hard_cancel",
+  "params",
+  "start_by",
+  "finish_by",
+  "title",
+  "description",
+  "forget_after_ms",
+  "pipeline",
+];
 
 const interval = (_, { every, unit }) => ({ every_ms: Math.round(every * UNITS_MS[unit]) });
 
@@ -25,6 +57,7 @@ const SETTINGS = {
   unit: interval,
   args: (text) => ({ args: parseObject(text) }),
   params: (text) => ({ params: parseObject(text) }),
+  forget: (text) => ({ forget_after_ms: Math.round(Number(text) * UNITS_MS.days) }),
   cancel: (text) => ({ hard_cancel: text === "hard" }),
 };
 
@@ -37,15 +70,121 @@ export function parseObject(text) {
 
 export const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
+/** Whether the JSON of arguments may have a secret, which must not be stored in the browser. */
+export const mayHaveSecrets = (text, signature) =>
+  text !== "" &&
+  (/pass|pwd|secret|token|key|credential|auth|cookie|:\/\/[^"]*@/i.test(text) ||
+    signature?.is_encrypted ||
+    toJson(signature?.schema ?? {}).includes('"writeOnly"'));
+
 export class Draft {
   /** @type {Record<string, string>} */
   edits = {};
   /** What was typed into the fields of single arguments and parameters: {kind, text, withheld, fault} by field. */
   typed = { args: new Map(), params: new Map() };
 
+  /** The settings that somebody else has changed too, by field or as "args.NAME", with their new values. */
+  conflicts = {};
+
   constructor(schedule) {
     this.schedule = schedule;
-    this.rule = schedule.rule ?? NEW_RULE;
+    this.#showStoredRule();
+  }
+
+  static fromJson({ schedule, ...rest }) {
+    return Object.assign(new Draft(schedule), rest);
+  }
+
+  toJSON() {
+    const { edits, picked, kind, conflicts } = this;
+    return {
+      schedule: Object.fromEntries(KEPT.map((name) => [name, this.schedule[name]])),
+      edits,
+      picked,
+      kind,
+      conflicts,
+    };
+  }
+
+  get rule() {
+    return this.schedule.rule ?? NEW_RULE;
+  }
+
+  /** Forget all edits. */
+  clear() {
+    Object.assign(this, { edits: {}, conflicts: {}, typed: { args: new Map(), params: new Map() } });
+    this.#showStoredRule();
+  }
+
+  /** Apply the edits to a later version of the schedule. Where both have changed a setting, that is a conflict. */
+  rebase(schedule) {
+    if (schedule.revision < this.schedule.revision) return; // an answer that was overtaken
+    const [was, wasKind] = [this.#stored(), this.rule.type];
+    const isMoved = this.kind !== wasKind || WHEN[this.kind].some((name) => this.fields[name] !== was[name]);
+    const isLater = schedule.revision !== this.schedule.revision;
+    this.schedule = schedule;
+    if (!isLater) return;
+    const is = this.#stored();
+    if (!isMoved) this.#showStoredRule();
+    else if (this.rule.type !== wasKind) this.conflicts.type = schedule.rule_words;
+    for (const [name, mine] of Object.entries(this.edits)) {
+      if (was[name] === is[name]) continue;
+      if (OBJECTS.includes(name) && this.#mergeEntries(name, was[name], is[name])) continue;
+      if (mine === was[name]) delete this.edits[name];
+      else this.#note(name, mine, is[name]);
+    }
+  }
+
+  /** End a conflict in favour of one's own edit, or of the stored value. */
+  resolve(name, keepsMine) {
+    const [, group, key] = name.match(/^(args|params)\.(.*)/s) ?? [];
+    delete this.conflicts[name];
+    if (keepsMine) return;
+    if (group) {
+      this.edits[group] = toJson(
+        { ...parseObject(this.fields[group]), [key]: parseObject(this.#stored()[group])[key] },
+        2,
+      );
+      this.#forgetTyped(group, key);
+    } else if (["type", ...WHEN[this.kind]].includes(name)) this.#showStoredRule();
+    else {
+      delete this.edits[name];
+      this.typed[name]?.clear();
+    }
+  }
+
+  #note(name, mine, theirs) {
+    if (toJson(mine) === toJson(theirs)) delete this.conflicts[name];
+    else this.conflicts[name] = theirs ?? null;
+  }
+
+  /** Merge single arguments or parameters; false if the edited JSON cannot be read. */
+  #mergeEntries(group, wasText, isText) {
+    let mine;
+    try {
+      mine = parseObject(this.edits[group]);
+    } catch {
+      return false;
+    }
+    const [was, is] = [wasText, isText].map(parseObject);
+    for (const key of Object.keys({ ...was, ...is })) {
+      if (toJson(was[key]) === toJson(is[key])) continue;
+      if (toJson(mine[key]) !== toJson(was[key])) this.#note(`${group}.${key}`, mine[key], is[key]);
+      else {
+        mine[key] = is[key];
+        this.#forgetTyped(group, key);
+      }
+    }
+    this.edits[group] = toJson(mine, 2);
+    return true;
+  }
+
+  #forgetTyped(group, key) {
+    for (const path of this.typed[group].keys()) if (`${path}.`.startsWith(`${key}.`)) this.typed[group].delete(path);
+  }
+
+  #showStoredRule() {
+    for (const name of ["type", ...Object.values(WHEN).flat()]) delete this.edits[name];
     this.picked = this.rule.type === "cron" ? parseCron(this.rule.line) : null;
     this.kind = this.rule.type;
   }
@@ -86,20 +225,27 @@ export class Draft {
 
   /** The changed settings that say when it is due. Throws if the pickers give no rule. */
   ruleSettings() {
+    if (this.kind === "now") return { ...this.#changed(["zone"], ["zone"]), calendar: null };
     if (this.picked) toCron(this.picked);
     const needed = this.schedule.isNew || this.kind !== this.rule.type ? [WHEN[this.kind][0], "zone"] : [];
     return this.#changed([...WHEN[this.kind], ...CALENDAR], needed);
   }
 
-  /** All changed settings. Throws if a field is invalid. */
-  settings() {
+  /** The changed `settings`, and the entries to `unset`. Throws if a field is invalid or in conflict. */
+  changes() {
+    if (Object.keys(this.conflicts).length)
+      throw new Error("Somebody else has changed the same setting. Choose which value stays.");
     for (const { fault } of [...this.typed.args.values(), ...this.typed.params.values()])
       if (fault) throw new Error(fault);
     const settings = { ...this.ruleSettings(), ...this.#changed(OTHERS) };
-    const gone = Object.keys(this.schedule.params ?? {}).filter(
-      (name) => settings.params && !Object.hasOwn(settings.params, name),
-    );
-    return { ...settings, unset: gone.map((name) => `params.${name}`) };
+    const [stored, unset] = [this.#stored(), []];
+    if (settings.job) settings.args = parseObject(this.fields.args); // those of another function count for nothing
+    for (const group of OBJECTS.filter((each) => settings[each] && !(each === "args" && settings.job))) {
+      const [before, after] = [parseObject(stored[group]), settings[group]];
+      const gone = Object.keys(before).filter((name) => !Object.hasOwn(after, name) && !name.startsWith("@codec."));
+      unset.push(...gone.map((name) => `${group}.${name}`));
+    }
+    return { settings, unset };
   }
 
   #changed(names, needed = []) {
@@ -137,6 +283,9 @@ export class Draft {
       params: toJson(schedule.params ?? {}, 2),
       start_by: schedule.start_by ?? "",
       finish_by: schedule.finish_by ?? "",
+      title: schedule.title ?? "",
+      description: schedule.description ?? "",
+      forget: schedule.forget_after_ms ? String(schedule.forget_after_ms / UNITS_MS.days) : "",
     };
   }
 

@@ -1,7 +1,7 @@
 // The form of a schedule: when it is due, what it runs, and the rarer settings.
 
 import { isAllowed } from "./api.js";
-import { argumentFields } from "./argument_fields.js";
+import { argumentFields, labelOf, valueText } from "./argument_fields.js";
 import { keepFocus } from "./components.js";
 import { parseCron, range, WEEKDAYS } from "./cron.js";
 import { h } from "./dom.js";
@@ -11,7 +11,7 @@ const TYPES = {
   weekly: "on days of the week",
   monthly: "on days of the month",
   every: "at a fixed interval",
-  once: "once",
+  once: "once, at a time",
   cron: "by a cron expression",
 };
 export const OVERLAP = {
@@ -36,12 +36,15 @@ const suggestions = (id, values) =>
 const plainButton = (label, onclick, more = {}) =>
   h("button", { type: "button", class: "plain", onclick, ...more }, label);
 
-/** The form for a draft; `revision` is the one that is stored by now. */
-export function scheduleForm(draft, { signature, revision }, { onChange, onSave, onDiscard }) {
+/** What saving a draft does. */
+export const verbOf = ({ schedule, kind }) => (kind === "now" ? "Send" : schedule.isNew ? "Create" : "Save");
+
+/** The form for a draft. */
+export function scheduleForm(draft, { signature, suggestedName }, { onChange, onSave, onDiscard }) {
   const { schedule, fields } = draft;
   const controls = controlsOf(draft, onChange);
-  const { field, choice, json } = controls;
-  const mayEdit = isAllowed(schedule.isNew ? "/api/schedules" : `/api/schedules/${schedule.name}/set`);
+  const { field, choice, json, area } = controls;
+  const mayEdit = isAllowed(schedule.isNew ? "/api/v1/schedules" : `/api/v1/schedules/${schedule.name}/set`);
   const hasParams = Object.keys(schedule.params ?? {}).length > 0;
   const onsubmit = (event) => {
     event.preventDefault();
@@ -49,29 +52,36 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
   };
   return h(
     "form",
-    { class: "form editor", onsubmit, "data-key": `${schedule.name} ${schedule.revision}` },
-    schedule.isNew &&
-      field("Name", "name", {
-        placeholder: "push-weekly-offer",
-        required: true,
-        pattern: "[A-Za-z0-9_.@\\-]+",
-        title: "Letters, digits or any of _ . @ -",
-      }),
+    { class: "form editor", onsubmit, "data-key": schedule.name },
+    row(
+      field("Title", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
+      schedule.isNew &&
+        field("Name, for links and programs", "name", {
+          placeholder: suggestedName,
+          pattern: "[A-Za-z0-9_.@\\-]+",
+          title: "Letters, digits or any of _ . @ -",
+        }),
+    ),
+    area("Description", "description"),
     part(
       "When",
-      row(choice("It runs", "type", TYPES), field("Time zone", "zone", { list: "zones", required: true })),
+      row(
+        choice("It runs", "type", schedule.isNew ? { now: "once, now", ...TYPES } : TYPES),
+        field("Time zone", "zone", { list: "zones", required: true }),
+      ),
       suggestions("zones", ["UTC", ...Intl.supportedValuesOf("timeZone")]),
       when(draft, controls, onChange),
-      folded(
-        "Holidays and exceptions",
-        row(
-          choice("Days", "days", { all: "all days", working: "working days only" }),
-          field("Not on the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
-          field("First day", "first_day", { type: "date" }),
-          field("Last day", "last_day", { type: "date" }),
+      draft.kind !== "now" &&
+        folded(
+          "Holidays and exceptions",
+          row(
+            choice("Days", "days", { all: "all days", working: "working days only" }),
+            field("Not on the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
+            field("First day", "first_day", { type: "date" }),
+            field("Last day", "last_day", { type: "date" }),
+          ),
+          field("Not on these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
         ),
-        field("Not on these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
-      ),
     ),
     part(
       "What",
@@ -88,15 +98,19 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
                 list: "functions",
                 placeholder: "choose one to see its arguments",
               }),
-              field("Queue", "queue", { required: !schedule.isNew, placeholder: "as declared" }),
+              field("Queue", "queue", {
+                required: !schedule.isNew,
+                placeholder: signature.queue ? `as declared: ${signature.queue}` : "as declared",
+              }),
             ),
             suggestions("functions", signature.names),
-            argumentFields(draft, "args", signature.parameters, onChange),
+            signature.schema?.description && h("p", { class: "quiet" }, signature.schema.description),
+            argumentFields(draft, "args", signature.schema, onChange),
           ],
-      hasParams && [h("h3", null, "Parameters"), argumentFields(draft, "params", [], onChange)],
+      hasParams && [h("h3", null, "Parameters"), argumentFields(draft, "params", null, onChange)],
       folded("Edit as JSON", !schedule.pipeline && json("Arguments", "args"), json("Parameters", "params")),
       folded(
-        "Overlap and deadlines",
+        "Overlap, deadlines and expiry",
         row(
           choice("If the previous run has not ended", "overlap", OVERLAP),
           schedule.pipeline &&
@@ -106,24 +120,42 @@ export function scheduleForm(draft, { signature, revision }, { onChange, onSave,
         row(
           field("Must start by", "start_by", { placeholder: "07:00 or 90m" }),
           field("Must finish by", "finish_by", { placeholder: "07:00 or 90m" }),
+          field("Days to keep it after its last run", "forget", {
+            type: "number",
+            min: 0,
+            step: "any",
+            placeholder: "for ever",
+          }),
         ),
       ),
     ),
-    revision !== schedule.revision &&
-      h(
-        "p",
-        { class: "bad" },
-        "Somebody else has changed this schedule. Discard your changes to see theirs; yours cannot be saved.",
-      ),
+    Object.keys(draft.conflicts).map((name) => conflict(draft, name, onChange)),
     mayEdit
       ? h(
           "div",
           { class: draft.isEdited ? "submit unsaved" : "submit", "data-key": "submit" },
           field("Reason, for the history", "why"),
-          h("button", { class: "strong" }, schedule.isNew ? "Create" : "Save"),
+          h("button", { class: "strong" }, verbOf(draft)),
           draft.isEdited && h("button", { type: "button", onclick: onDiscard }, "Discard"),
         )
       : h("p", { class: "quiet" }, "Your role may not change this schedule."),
+  );
+}
+
+function conflict(draft, name, onChange) {
+  const choose = (label, keepsMine) => {
+    const onclick = () => {
+      draft.resolve(name, keepsMine);
+      onChange();
+    };
+    return h("button", { type: "button", onclick }, label);
+  };
+  const label = { type: "When it runs", line: "The cron expression" }[name] ?? labelOf(name.replace(/^args\./, ""));
+  return h(
+    "div",
+    { class: "conflict", role: "alert", "data-key": `conflict ${name}` },
+    h("p", null, h("strong", null, label), " was changed meanwhile, to: ", valueText(draft.conflicts[name])),
+    h("div", { class: "acts" }, choose("Keep mine", true), choose("Take theirs", false)),
   );
 }
 
@@ -143,6 +175,8 @@ function controlsOf(draft, onChange) {
     );
   return {
     field: (label, name, more = {}) => labelled(label, "input", { name, value: fields[name], ...more }),
+    area: (label, name) =>
+      labelled(label, "textarea", { name, rows: 1, dir: "auto", spellcheck: "true" }, fields[name]),
     json: (label, name) => labelled(label, "textarea", { name, rows: 5, class: "code" }, fields[name]),
     choice: (label, name, options) =>
       labelled(
@@ -156,6 +190,7 @@ function controlsOf(draft, onChange) {
 
 function when(draft, { field, choice }, onChange) {
   const time = { type: "datetime-local", step: "any" };
+  if (draft.kind === "now") return null;
   if (draft.kind === "once") return row(field("Date and time", "at", { ...time, required: true }));
   if (draft.kind === "every")
     return row(

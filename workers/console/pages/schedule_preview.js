@@ -1,14 +1,15 @@
 // What a schedule would be if its draft were saved, as the console has worked it out.
 
-import { labelOf, valueText } from "./argument_fields.js";
+import { labelOf, valueText, wordsFor } from "./argument_fields.js";
 import { formatDay, monthCalendar, timesText } from "./dates.js";
 import { h } from "./dom.js";
-import { formatClock, formatWeekday, zone } from "./format.js";
+import { formatClock, formatDuration, formatWeekday, zone } from "./format.js";
 import { isEncoded, toJson } from "./json.js";
 import { pageOf } from "./runs.js";
 import { OVERLAP } from "./schedule_form.js";
 
 const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "at", "zone"];
+const WORDS = { overlap: (each) => OVERLAP[each], forget_after_ms: (ms) => (ms ? formatDuration(ms) : "never") };
 
 /** The rule in words, and its next due times. */
 export function nextTimes(title, { after, error }) {
@@ -32,17 +33,18 @@ export function scheduleMonth(preview, past, isPaused, show) {
   return monthCalendar(preview.month, preview.zone, contentOf, show);
 }
 
-/** Before and after, side by side. `settings` are those that were sent, so they are not encoded yet. */
-export function comparison({ before, after, changes, warnings }, settings, isPaused) {
+/** Before and after, side by side. `settings` are those that were sent, so they are not encoded yet.
+ * `defaults` are the arguments that are left out, as [label, text]. */
+export function comparison({ before, after, changes, warnings }, settings, isPaused, schema, defaults) {
   const row = (label, old, fresh) =>
     h("tr", null, h("th", { scope: "row" }, label), before && h("td", null, old), h("td", { class: "after" }, fresh));
   const change = ({ setting, before: old, after: stored }) => {
     const [group, ...name] = setting.split(".");
     const sent = settings[group]?.[name.join(".")];
     const fresh = isEncoded(stored) && sent !== undefined ? sent : stored;
-    const words = setting === "overlap" ? (each) => OVERLAP[each] : valueText;
+    const words = WORDS[setting] ?? (group === "args" ? wordsFor(schema, name.join(".")) : valueText);
     const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
-    return row(labelOf(setting.replace(/^args\./, "")), text(old), text(fresh));
+    return row(labelOf(setting.replace(/^args\.|_ms$/g, "")), text(old), text(fresh));
   };
   const isMoved = toJson(before) !== toJson(after) || changes.some((each) => IN_RULE_WORDS.includes(each.setting));
   return [
@@ -64,15 +66,22 @@ export function comparison({ before, after, changes, warnings }, settings, isPau
         null,
         isMoved && [
           row("When", before?.rule_words, after.rule_words),
-          row("Next", before && dueList(before.next, 3), dueList(after.next, 3)),
+          after.next && row("Next", before && dueList(before.next, 3), dueList(after.next, 3)),
         ],
         changes.filter(({ setting }) => !IN_RULE_WORDS.includes(setting) && !setting.includes(".@codec.")).map(change),
+        defaults.map(([label, text]) => row(label, "", text)),
       ),
     ),
     before && h("p", { class: "quiet" }, "Everything else stays as it is.", isPaused && " The schedule stays paused."),
-    warnings.map((each) => h("p", { class: "bad" }, each)),
+    warnings.map((each) => h("p", { class: "bad" }, sentence(each))),
   ];
 }
+
+/** A warning with a capital letter, and its times as the form shows them. */
+const sentence = (text) =>
+  text
+    .replace(/^./, (first) => first.toUpperCase())
+    .replace(/(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-][\d:]+)/g, (_, day, time) => `${time} on ${formatDay(day)}`);
 
 function dueList(next, count) {
   if (!next.length) return h("p", { class: "bad" }, "It is never due again.");

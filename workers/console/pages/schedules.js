@@ -2,38 +2,32 @@
 
 import { get, isAllowed } from "./api.js";
 import { h } from "./dom.js";
-import {
-  absoluteTime,
-  actionButton,
-  badge,
-  emptyText,
-  link,
-  pageHeader,
-  relativeTime,
-  table,
-  tabs,
-} from "./components.js";
+import { emptyText, link, pageHeader, tabs } from "./components.js";
 import { monthCalendar, timesText } from "./dates.js";
-import { formatClock, zone } from "./format.js";
+import { formatClock, formatNumber, zone } from "./format.js";
+import { loadList, scheduleList } from "./schedule_list.js";
+
+export { enter } from "./schedule_list.js";
 
 export const topic = "schedules";
 export const title = () => "Schedules";
 
 const VIEWS = { "": "List", hours: "Next 24 hours", month: "Month" };
 const EVENTS_SHOWN = 4; // on one day; the others are folded
+const ROWS_MAX = 100; // of the hours, and in the fold of a day; more are not loaded again by themselves either
 
 export async function load({ query }) {
   const shown = query.get("view");
-  if (shown === "hours") return { shown, hours: await get("/api/calendar") };
-  if (shown !== "month") return { shown: "", schedules: await get("/api/schedules") };
-  return {
-    shown,
-    where: zone,
-    ...(await get(`/api/calendar/month?${new URLSearchParams({ month: query.get("month") ?? "", zone })}`)),
-  };
+  if (shown === "hours") {
+    const hours = await get("/api/v1/calendar");
+    return { shown, hours, isSettled: hours.schedules.length > ROWS_MAX };
+  }
+  if (shown !== "month") return { shown: "", ...(await loadList(query)) };
+  const found = await get(`/api/v1/calendar/month?${new URLSearchParams({ month: query.get("month") ?? "", zone })}`);
+  return { shown, where: zone, ...found, isSettled: Object.values(found.days).some((day) => day.length > ROWS_MAX) };
 }
 
-export function view(data, _route, { refresh, go }) {
+export function view(data, { query }, tools) {
   const tab = ([name, title]) => ({
     title,
     path: `/schedules${name && `?view=${name}`}`,
@@ -42,13 +36,16 @@ export function view(data, _route, { refresh, go }) {
   return [
     pageHeader(
       "Schedules",
-      isAllowed("/api/schedules") && h("a", { class: "button strong", href: "/schedules/new" }, "New schedule"),
+      isAllowed("/api/v1/schedules") && [
+        h("a", { class: "button", href: "/schedules/new?once" }, "Send once"),
+        h("a", { class: "button strong", href: "/schedules/new?blank" }, "New schedule"),
+      ],
     ),
     tabs("Views of the schedules", Object.entries(VIEWS).map(tab)),
-    data.schedules && list(data.schedules, refresh),
+    data.schedules && scheduleList(data, query, tools),
     data.hours && byHour(data.hours),
     data.month && [
-      byDay(data, go),
+      byDay(data, tools.go),
       h("p", { class: "quiet" }, "These due times are still to come. Past runs are on the page of each schedule."),
     ],
   ];
@@ -58,6 +55,7 @@ function byDay({ month, days, where }, go) {
   const contentOf = (day) => {
     const events = (days[day] ?? [])
       .toSorted((a, b) => a.more - b.more || a.times[0] - b.times[0])
+      .slice(0, ROWS_MAX)
       .map((due) =>
         h(
           "a",
@@ -73,63 +71,11 @@ function byDay({ month, days, where }, go) {
         ),
       );
     const rest = events.splice(EVENTS_SHOWN);
-    return [events, rest.length > 1 ? h("details", null, h("summary", null, `${rest.length} more`), rest) : rest];
+    const more = (days[day]?.length ?? 0) - events.length;
+    if (more > rest.length) rest.push(h("small", null, `and ${formatNumber(more - rest.length)} others`));
+    return [events, more > 1 ? h("details", null, h("summary", null, `${formatNumber(more)} more`), rest) : rest];
   };
   return monthCalendar(month, where, contentOf, (other) => go(`/schedules?view=month&month=${other}`));
-}
-
-function list(schedules, refresh) {
-  const soon = schedules.toSorted(
-    (a, b) => (a.next_unix_ms ?? Infinity) - (b.next_unix_ms ?? Infinity) || a.name.localeCompare(b.name),
-  );
-  return soon.length
-    ? table(
-        "By next due time",
-        [
-          ["schedule", (each) => [link(`/schedules/${each.name}`, each.name), driftMark(each.declared)]],
-          ["runs", (each) => h("code", null, each.runs)],
-          ["rule", (each) => each.rule_words],
-          [
-            `next, in ${zone}`,
-            (each) =>
-              each.paused
-                ? badge("paused")
-                : each.next_unix_ms
-                  ? [absoluteTime(each.next_unix_ms), " ", h("small", null, relativeTime(each.next_unix_ms))]
-                  : "never",
-          ],
-          ["skipped", (each) => each.state.skipped || "", "number"],
-          ["missed", (each) => each.state.missed || "", "number"],
-          [
-            "",
-            (each) => [
-              actionButton(
-                "Run now",
-                `/api/schedules/${each.name}/run`,
-                { revision: each.revision },
-                {
-                  question: `Run schedule ${each.name} now?`,
-                  onDone: refresh,
-                  done: each.pipeline
-                    ? `The pipeline of ${each.name} is started`
-                    : `The job of ${each.name} is enqueued`,
-                },
-              ),
-              each.paused
-                ? actionButton(
-                    "Resume",
-                    `/api/schedules/${each.name}/resume`,
-                    { revision: each.revision },
-                    { question: `Resume schedule ${each.name}?`, onDone: refresh },
-                  )
-                : actionButton("Pause", `/api/schedules/${each.name}/pause`, {}, { onDone: refresh }),
-            ],
-            "acts",
-          ],
-        ],
-        soon,
-      )
-    : emptyText("There are no schedules yet.");
 }
 
 /** How often each schedule is due in each hour; darker cells mean more often. */
@@ -142,7 +88,12 @@ function byHour({ first_unix_ms: first, count_max: most, schedules }) {
     h(
       "table",
       null,
-      h("caption", null, `Due times by hour, in ${zone}`),
+      h(
+        "caption",
+        null,
+        `Due times by hour, in ${zone}`,
+        schedules.length > ROWS_MAX && `; the first ${ROWS_MAX} of ${formatNumber(schedules.length)} schedules`,
+      ),
       h(
         "thead",
         null,
@@ -156,7 +107,7 @@ function byHour({ first_unix_ms: first, count_max: most, schedules }) {
       h(
         "tbody",
         null,
-        schedules.map(({ name, counts }) =>
+        schedules.slice(0, ROWS_MAX).map(({ name, counts }) =>
           h(
             "tr",
             { "data-key": name },
@@ -169,10 +120,4 @@ function byHour({ first_unix_ms: first, count_max: most, schedules }) {
       ),
     ),
   );
-}
-
-/** Marks a schedule that differs from its source by more than a pause. */
-function driftMark(declared) {
-  if (!declared?.edits.some((each) => each.field !== "paused")) return null;
-  return declared.conflicts.length ? h("small", { class: "bad" }, " conflict") : h("small", null, " edited");
 }

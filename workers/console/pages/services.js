@@ -8,7 +8,7 @@ import { plural } from "./format.js";
 
 export const hasSamples = true;
 export const title = () => "Services";
-export const load = ({ query }) => get(withQuery("/api/services", Object.fromEntries(query)));
+export const load = ({ query }) => get(withQuery("/api/v1/services", Object.fromEntries(query)));
 
 const COLUMNS = [
   ["address", (each) => h("code", { class: "dot", "data-state": "healthy" }, each.address), "long"],

@@ -1,44 +1,94 @@
 // The form that enqueues a job, or a copy of one.
 
-import { isAllowed, post } from "./api.js";
+import { isAllowed } from "./api.js";
+import { argumentFields, defaultsLeft } from "./argument_fields.js";
 import { formValues, h } from "./dom.js";
-import { askToConfirm, errorText, jsonText, notify } from "./components.js";
-import { parseTyped, toJson } from "./json.js";
+import { askToConfirm, change, errorText, facts, jsonText, notify } from "./components.js";
+import { draftPlace } from "./drafts.js";
+import { toJson } from "./json.js";
+import { mayHaveSecrets, parseObject } from "./schedule_draft.js";
 
-/** `like` is the id of the job to copy, if any. */
-export function startForm(title, { name, args, queue, like = "" }, go) {
-  if (!isAllowed("/api/jobs/start", queue || null)) return null;
+/** What `startForm` needs for a function, or for a copy of the job `like`. An empty queue is the declared one. */
+export async function startDraft({ name, args = {}, queue = "", like = "", signature = null }) {
+  const place = await draftPlace(`start ${name} ${like}`);
+  const typed = () => ({ args: new Map() });
+  const draft = place.find(({ edits }) => ({ edits, typed: typed() })) ?? { edits: {}, typed: typed() };
+  return { name, like, signature, place, draft, given: { args: toJson(args, 2), queue } };
+}
+
+export function startForm(title, { name, like, signature, place, draft: own, given }, { go, draw }) {
+  const draft = { ...(place.find() ?? own) };
+  draft.fields = { ...given, ...draft.edits };
+  if (!isAllowed("/api/v1/jobs/start", given.queue || signature?.queue || null)) return null;
+  const onChange = () => {
+    place.keep({ edits: draft.edits, typed: draft.typed }, mayHaveSecrets(draft.edits.args ?? "", signature));
+    draw();
+  };
+  const oninput = ({ target }) => {
+    draft.edits[target.name] = target.value;
+    draft.typed[target.name]?.clear();
+    onChange();
+  };
   const start = async (event) => {
     event.preventDefault();
-    const fields = formValues(event.currentTarget),
-      pressed = event.currentTarget.querySelector("button");
+    const queue = formValues(event.currentTarget).queue.trim(),
+      pressed = event.currentTarget.querySelector("button.strong");
     try {
-      const body = { name, like, queue: fields.queue.trim(), args: parseTyped(fields.args.trim() || "{}") };
-      if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", jsonText(body.args)))) return;
+      for (const { fault } of draft.typed.args.values()) if (fault) throw new Error(fault);
+      const args = parseObject(draft.fields.args.trim());
+      const details = [
+        jsonText(args),
+        facts(["Queue", queue || signature?.queue], ...defaultsLeft(signature?.schema, args)),
+      ];
+      if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", details))) return;
       pressed.busy = pressed.disabled = true;
-      const { id } = await post("/api/jobs/start", body);
+      const { id } = await change(name, "/api/v1/jobs", { name, like, args, options: queue ? { queue } : {} });
+      place.discard();
       go(`/jobs/${id}`);
     } catch (error) {
-      notify(error instanceof SyntaxError ? `Arguments: ${error.message}` : errorText(error), "bad");
+      notify(error instanceof SyntaxError ? `Arguments: ${error.message}` : errorText(error, name), "bad");
     } finally {
       pressed.busy = pressed.disabled = false;
     }
   };
+  const json = h(
+    "label",
+    null,
+    "Arguments, as JSON",
+    h("textarea", { name: "args", rows: 6, class: "code", spellcheck: "false", oninput }, draft.fields.args),
+  );
+  const placeholder = signature?.queue ? `as declared: ${signature.queue}` : "as declared";
+  const discard = () => {
+    place.discard();
+    Object.assign(own, { edits: {}, typed: { args: new Map() } });
+    draw();
+  };
   return h(
     "details",
-    { "data-key": "start" },
+    { "data-key": "start", open: Boolean(place.find()) },
     h("summary", null, title),
     h(
       "form",
-      { class: "form", onsubmit: start },
+      { class: "form editor", onsubmit: start },
+      signature?.schema
+        ? [
+            signature.schema.description && h("p", { class: "quiet" }, signature.schema.description),
+            argumentFields(draft, "args", signature.schema, onChange),
+            h("details", null, h("summary", null, "Edit as JSON"), json),
+          ]
+        : json,
       h(
         "label",
         null,
-        "Arguments, as JSON",
-        h("textarea", { name: "args", rows: 6, class: "code", "data-own": true, spellcheck: "false" }, toJson(args, 2)),
+        "Queue",
+        h("input", { name: "queue", value: draft.fields.queue, placeholder, oninput, autocomplete: "off" }),
       ),
-      h("label", null, "Queue", h("input", { name: "queue", value: queue, "data-own": true, autocomplete: "off" })),
-      h("div", { class: "acts" }, h("button", { class: "strong" }, "Enqueue")),
+      h(
+        "div",
+        { class: "acts" },
+        h("button", { class: "strong" }, "Enqueue"),
+        place.find() && h("button", { type: "button", onclick: discard }, "Discard"),
+      ),
     ),
   );
 }

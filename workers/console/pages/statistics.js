@@ -7,7 +7,9 @@ import { formatNumber, formatShortDuration } from "./format.js";
 
 const duration = (ms) => (ms == null ? "" : formatShortDuration(ms));
 
-export function lastDay({ total, periods, period_ms: periodMs, marks, waits, runs }) {
+export function lastDay(statistics) {
+  if (!statistics) return section("The last day", emptyText("Your role does not cover these figures."));
+  const { total, periods, period_ms: periodMs, marks, waits, runs } = statistics;
   if (!total.done && !total.retried && !total.dead) return section("The last day", emptyText("No job has run."));
   const times = (title, what) =>
     timeChart(

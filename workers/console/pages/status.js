@@ -11,12 +11,13 @@ export const status = {
   remark: "", // in place of "live", for a page that does not follow the cluster
   isShown: false, // whether there is a page with data
   behindSince: 0, // when the page was found to be behind; 0 if it is not
+  askingSince: 0, // when the open question for news was sent; 0 if there is none
 };
 
 export function drawStatus() {
-  const { outage, failure, remark, isShown, behindSince } = status;
+  const { outage, failure, remark, isShown, behindSince, askingSince } = status;
   const problem = outage || failure;
-  const isBehind = behindSince > 0 && Date.now() - behindSince > SLOW_MS;
+  const isBehind = [behindSince, askingSince].some((since) => since > 0 && Date.now() - since > SLOW_MS);
   const state = !isShown ? "" : remark || (isBehind ? "updating…" : "live");
   const text = problem ? `${problem} What is shown may be out of date; this page tries again by itself.` : state;
   document.body.classList.toggle("lost", Boolean(problem));

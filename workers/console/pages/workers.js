@@ -10,7 +10,7 @@ const JOBS_SHOWN = 5;
 export const topic = "all";
 export const title = () => "Workers";
 
-export const load = () => get("/api/workers");
+export const load = () => get("/api/v1/workers");
 
 export function view(workers, _route, { refresh }) {
   return [
@@ -75,13 +75,13 @@ export function view(workers, _route, { refresh }) {
                   : [
                       actionButton(
                         "Drain",
-                        `/api/workers/${worker.name}/drain`,
+                        `/api/v1/workers/${worker.name}/drain`,
                         {},
                         { question: `End ${worker.name} after its ${plural(worker.held, "job")}?`, onDone: refresh },
                       ),
                       actionButton(
                         "Stop",
-                        `/api/workers/${worker.name}/stop`,
+                        `/api/v1/workers/${worker.name}/stop`,
                         {},
                         {
                           question: `End ${worker.name} within its grace period? Unfinished jobs return to their queues.`,
