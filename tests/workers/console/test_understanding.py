@@ -263,6 +263,7 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
         page.confirm("button", "Enqueue")
         page.wait_for("#message", "missing a required argument: 'to'")
         page.type("[name='args.to']", "bob")
+        page.type("[name=queue]", "mail")
         page.confirm("button", "Enqueue")
         page.wait_for("pre", "sent to bob")
         job_id = served.do(lambda jobs: jobs.enqueue("reports", Job("report", {"month": "May"})))
