@@ -8,6 +8,8 @@ any time, and an empty transaction under its number ends it for certain.
 
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from coord.client.answers import error_of, is_passing
 from coord.client.backoff import Pacing
 from coord.client.packets import NEVER_MS
@@ -73,7 +75,16 @@ class ClaimLane:
         self._renew_at_ms = NEVER_MS
 
     def ask(self, demand: Demand, *, wants_notice: bool) -> None:
-        """Set what the open claim is to take."""
+        """Set what the open claim is to take.
+
+        More room for one that waits is told with its next repetition: the answer to the smaller
+        claim is followed by a new one anyway, and a message costs both sides a wake-up.
+        """
+        stands = self._demand.room and not (self._is_changed or wants_notice)
+        has_grown = demand.room > self._demand.room
+        if stands and has_grown and replace(self._demand, room=demand.room) == demand:
+            self._demand = demand
+            return
         self._demand, self._wants_notice, self._is_changed = demand, wants_notice, True
         is_busy = not self._number or self._write is not None or self._failures
         if not is_busy or self.step_at_ms == NEVER_MS:

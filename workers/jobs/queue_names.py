@@ -1,17 +1,38 @@
 """Finds the names of queues, of which no list is stored."""
 
+from contextlib import suppress
+
+import msgspec
+
 from coord.auth.records import Access
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.workers.interfaces import permissions_of
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import is_name
+from coord.workers.jobs.role_fallback import if_permitted
+
+
+class _Serving(msgspec.Struct):
+    queues: tuple[str, ...] = ()
 
 
 async def stored_queues(client: KeyStore, places: KeyLayout) -> list[str]:
     """Return the names of all queues that have any data, in order."""
     folders = await count_by_folder(client, places.queues)
     return sorted({queue_of_key(places, folder) for folder in folders})
+
+
+async def served_queues(client: KeyStore, places: KeyLayout) -> set[str]:
+    """Return the queues that living workers serve, even empty ones; none if not permitted."""
+    names: set[str] = set()
+    with if_permitted():
+        entries, _ = await read_all(client, places.workers, prefix=True)
+        for kv in entries.values():
+            with suppress(msgspec.MsgspecError):  # not the entry of a worker
+                names.update(msgspec.json.decode(kv.value, type=_Serving).queues)
+    return set(filter(is_name, names))
 
 
 def queue_of_key(places: KeyLayout, key: bytes) -> str:

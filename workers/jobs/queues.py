@@ -16,7 +16,12 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.queue_names import permitted_queues, queue_of_key, stored_queues
+from coord.workers.jobs.queue_names import (
+    permitted_queues,
+    queue_of_key,
+    served_queues,
+    stored_queues,
+)
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
@@ -51,11 +56,12 @@ class QueueView:
 
 
 async def queues(site: Site) -> list[str]:
-    """Return the names of all queues that have any data, or of those that the user's roles name."""
+    """Return the names of all queues with data or a worker, or those that the user's roles name."""
     try:
-        return await stored_queues(site.client, site.places)
+        stored = await stored_queues(site.client, site.places)
     except Refused as error:
         return await _own_queues(site, error)
+    return sorted({*stored, *await served_queues(site.client, site.places)})
 
 
 async def view(site: Site, queue: str) -> QueueView:
@@ -75,7 +81,8 @@ async def views(site: Site) -> list[QueueView]:
         counts = await count_by_folder(site.client, site.places.queues, depth=2)
     except Refused as error:
         return await with_each(await _own_queues(site, error), partial(view, site))
-    names = sorted({queue_of_key(site.places, folder) for folder in counts})
+    stored = {queue_of_key(site.places, folder) for folder in counts}
+    names = sorted(stored | await served_queues(site.client, site.places))
     found: list[QueueView] = []
     for first in range(0, len(names), _QUEUES_PER_READ):
         some = {name: site.places.queue(name) for name in names[first : first + _QUEUES_PER_READ]}

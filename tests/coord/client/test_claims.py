@@ -79,6 +79,7 @@ def claimer():
 
 def test_a_change_keeps_the_number_and_an_answer_ends_it(claimer):
     assert where(claimer.first) == [(A, 1, 1)]
+    assert claimer.ask(4) == []  # more room can wait
     assert where(claimer.ask(3)) == [(A, 1, 3)]
     assert claimer.reply(A, 1, ANSWER) == claimer.reply(A, 1, ANSWER) == []
     assert claimer.heard == [ANSWER]

@@ -195,6 +195,7 @@ async def test_a_worker_that_stood_still_too_long_cannot_complete_what_another_h
     job = await store.enqueue("default", Job("read", {"pipe": str(pipe)}))
     async with working(store.client, app, steward=False) as worker:
         await shows(store, "reading")
+        writing = await asyncio.to_thread(os.open, pipe, os.O_WRONLY)
         (session,) = cluster.sessions
         session.stall()
         cluster.advance(10_000)
@@ -202,7 +203,7 @@ async def test_a_worker_that_stood_still_too_long_cannot_complete_what_another_h
         async with store.client.session() as other:
             claimer = Claimer(store.client, other, at.ready, at.held_by("other"))
             (kv,) = await claimer.try_claim()
-            await asyncio.to_thread(pipe.write_text, "of the one who stood still")
+            os.close(writing)  # the job ends, unless it was killed first
             while not worker.tally.sessions_lost:
                 await settle()
             found = await store.find(job)
@@ -292,12 +293,10 @@ async def test_a_worker_told_to_stop_hands_back_what_is_not_done_within_its_grac
 
 
 @in_loop
-async def test_a_busy_worker_pays_at_most_one_transaction_for_a_job(
+async def test_a_busy_worker_pays_at_most_a_claim_and_a_verdict_for_a_job(
     app: str, cluster: LocalCluster, store: JobStore
 ) -> None:
-    # On a machine that is busy itself a worker may have to ask more often: the best of a few.
-    paid = [await _paid(app, cluster, store) for _ in range(3)]
-    assert min(paid) <= 45
+    assert await _paid(app, cluster, store) <= 2 * 40
 
 
 async def _paid(app: str, cluster: LocalCluster, store: JobStore) -> int:

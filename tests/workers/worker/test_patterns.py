@@ -14,6 +14,7 @@ from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Gate, QueueSize
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.queues import views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Limit
@@ -231,3 +232,13 @@ async def test_each_job_runs_once_while_queues_come_and_go(
         for job in jobs:
             assert (await store.wait(job)).state is State.DONE
     assert sorted(shop.ran[1:]) == sorted(jobs)
+
+
+@in_loop
+async def test_an_empty_queue_is_listed_while_it_is_served(shop: Shop, store: JobStore) -> None:
+    async with shop.worker("empty", "t.*"):
+        await ended(store, NOTE, "t.a")
+        assert await shop.keys("queue/empty/") == 0
+        assert await store.queues() == [view.name for view in await views(store.site)]
+        assert await store.queues() == ["empty", "t.a"]
+    assert await store.queues() == ["t.a"]
