@@ -26,9 +26,9 @@ def freed(self: Any, held: object) -> Any:
     return self.release_ops([held])
 
 
-def fetched(self: Any, source: Any, jobs: object) -> None:
+def fetched(self: Any, source: Any, fetched: object) -> None:
     """Pass the jobs that a QueueFetcher has claimed to a WorkerSession."""
-    self.on_fetched(source.queue, jobs)
+    self.on_fetched(source.queue, fetched)
 
 
 def wanted(self: Any) -> list[object]:

@@ -12,8 +12,9 @@ from coord.recipes.parts.claims import Claimer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import enqueue
 from coord.workers.retired.fetcher import QueueFetcher
+from coord.workers.retired.free_slots import assign, slot_of
 from coord.workers.retired.offers import OFFERS_MAX, Offers
 from coord.workers.worker.held_job import Claim, claim_of
 
@@ -38,12 +39,10 @@ class Table:
         return [kv.key.rpartition(b"/")[2] for kv in kvs]
 
     async def handed(self, jobs: int) -> list[Claim]:
-        """Have jobs handed over; the store has to know of as many offers."""
-        store = JobStore(self.client)
-        await store.enqueue("q", Job("f"))
-        await self.client.delete(AT.ready, prefix=True)
-        for _ in range(jobs):
-            await store.enqueue("q", Job("f"))
+        """Hand jobs over to the first slots that are offered."""
+        for kv in (await self.client.get(AT.free, prefix=True, limit=jobs)).kvs:
+            move = assign(AT, slot_of(AT, kv), enqueue(PLACES, "q", 4, Job("f"), 0))
+            await self.client.txn(move.compare, move.ops)
         await settle()
         return [claim_of(kv) for kv in self.told[-jobs:]]
 
