@@ -350,7 +350,6 @@ def admit(
     return admit_if(places, job_id, kv, job, unchanged)
 
 
-@lru_cache(maxsize=8192)
 def rule_unchanged(places: KeyLayout, name: str, revision: int) -> Compare:
     """Return the condition that a rule has this revision; 0 for one that is not set."""
     return Compare(places.rule(name), CompareTarget.MOD, CompareResult.EQUAL, revision)

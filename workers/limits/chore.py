@@ -17,7 +17,7 @@ import itertools
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 
 import structlog
 
@@ -52,6 +52,7 @@ from coord.workers.limits.queue_access import QueueAccess
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS, Revoker
 from coord.workers.limits.rule import queue_of
 from coord.workers.limits.tickets import Ticket, job_of
+from coord.workers.limits.usage import REMEMBERED_MAX
 from coord.workers.steward.bulk_reads import read_neighbours
 from coord.workers.steward.chore import (
     Tenure,
@@ -221,7 +222,9 @@ class _Admission:
                 self._check_later()
             for lane in round_.missed:
                 self._permits.record_race(lane)
-            if self._mirror.is_complete and self._permits.is_settled:
+            # Many lanes are served faster in bulk than by workers, who pass each slot on alone.
+            is_narrow = len(round_.served) < BULK_JOBS_MIN
+            if is_narrow and self._mirror.is_complete and self._permits.is_settled:
                 await self._write(self._permits.issue(round_.served, round_.delegated))
             if not is_current:
                 until_unix_ms = self._timer.now_unix_ms() + STALE_PAUSE_MS
@@ -255,6 +258,7 @@ class _Round:
         self._now_unix_ms = timer.now_unix_ms()
         """Taken again after each wait, or a bucket would refill from before a job's start."""
         self._looked_at: dict[str, None] = {}
+        """The limits whose buckets may need attention."""
         self._rooms: dict[str, int | None] = {}
         self._refills: dict[str, int] = {}
         self._used: Counter[str] = Counter()
@@ -309,8 +313,9 @@ class _Round:
 
         The others wait again.
         """
-        places, unchanged = self._term.places, cache(self._unchanged)
+        places, of_queue = self._term.places, cache(self._queue_unchanged)
         is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
+        unchanged = cache(self._unchanged)
         has_rate = cache(lambda limits: any(map(self._usage.has_rate, limits)))
         with_costs = cache(lambda limits: tuple(filter(self._usage.has_cost, limits)))
         in_bulk = _fit_for_bulk(jobs.values())
@@ -329,7 +334,7 @@ class _Round:
                 repairs.append(_under_queue_limit(places, job_id, kv, job))
             elif self._occupy(ticket, chosen[ticket], job, with_costs(job.limits)):
                 is_plain = access.is_open and not (has_rate(job.limits) or with_costs(job.limits))
-                guards = unchanged(job.limits, queue)
+                guards = unchanged(job.limits) + of_queue(queue)
                 if (queue, job.limits) in in_bulk and is_plain:
                     self._in_bulk.setdefault(queue, {})[ticket] = guards
                     continue
@@ -389,7 +394,8 @@ class _Round:
     def _room(self, name: str) -> int | None:
         """Return the room that a limit had before this round."""
         if name not in self._rooms:
-            self._looked_at[name] = None
+            if self._usage.has_rate(name):
+                self._looked_at[name] = None
             self._rooms[name] = self._usage.room(name, self._now_unix_ms)
         return self._rooms[name]
 
@@ -457,15 +463,20 @@ class _Round:
             self._usage.refund(name, ticket if ticket in self._metered else None, cost)
             self._lanes.wake(name)
 
-    def _unchanged(self, limits: tuple[str, ...], queue: str = "") -> tuple[Compare, ...]:
-        """Return the conditions that the copy is right about these limits, and that of a queue."""
-        if queue and queue_limit(queue) not in limits:
-            limits = (*limits, queue_limit(queue))
-        places, revisions = self._term.places, self._usage.revisions
-        guards = [rule_unchanged(places, *each) for limit in limits for each in revisions(limit)]
-        if queue and self._access.of(queue).is_open:  # or the job would drop out of a new batch
-            guards.append(is_open(places.queue(queue)))
-        return (self._fence, *guards)
+    def _unchanged(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
+        """Return the conditions that the copy is right about these limits."""
+        guards: tuple[Compare, ...] = (self._fence,)
+        for limit in limits:
+            guards += _rules_unchanged(self._term.places, self._usage.revisions(limit))
+        return guards
+
+    def _queue_unchanged(self, queue: str) -> tuple[Compare, ...]:
+        """Return the conditions that the copy is right about a queue and its limit."""
+        places = self._term.places
+        guards = _rules_unchanged(places, self._usage.revisions(queue_limit(queue)))
+        if self._access.of(queue).is_open:  # or the job would drop out of a new batch
+            return (*guards, is_open(places.queue(queue)))
+        return guards
 
     def _buckets(self, refilled: list[str]) -> list[Move]:
         """Spend the tokens of this round; return moves that store buckets or delete full ones."""
@@ -483,6 +494,11 @@ class _Round:
                 put = ops.put(key(name), encode_bucket(left))
                 moves.append(Move(self._unchanged((name,)), (put,)))
         return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
+
+
+@lru_cache(maxsize=REMEMBERED_MAX)
+def _rules_unchanged(places: KeyLayout, rules: tuple[tuple[str, int], ...]) -> tuple[Compare, ...]:
+    return tuple([rule_unchanged(places, *each) for each in rules])
 
 
 def _fit_for_bulk(

@@ -235,6 +235,13 @@ class Lanes:
             chosen.update(dict.fromkeys(self._take_first(lane, count), lane.names))
             for name in lane.names:
                 used[name] += count
+            only = lane.limits[0] if len(lane.limits) == 1 else None
+            if not lane.size:
+                self._close(lane)
+            elif only and only.lanes == 1 and is_full(only, lane):
+                self._begin_turn_at(lane, only)
+            else:
+                self._begin_turn(lane)
         return chosen
 
     def _take_first(self, lane: _Lane, count: int) -> list[Ticket]:
@@ -246,16 +253,21 @@ class Lanes:
                 taken.append(ticket)
                 lane.count(ticket, -1)
         lane.streak += count
-        if lane.size:
-            self._begin_turn(lane)
-        else:
-            self._close(lane)
         return taken
 
     def _begin_turn(self, lane: _Lane) -> None:
         self._leave_group(lane)
         lane.rank = (lane.priority, next(self._turns))
         self._join_group(lane, frozenset(), self._limits[_ENTRANCE])
+
+    def _begin_turn_at(self, lane: _Lane, own: _Limit) -> None:
+        """Let a lane wait at once for its only limit, which no other has, as that of a tenant."""
+        if lane.group is not None and lane.group.at is own:
+            lane.rank = (lane.priority, next(self._turns))
+            return
+        self._leave_group(lane)
+        lane.rank = (lane.priority, next(self._turns))
+        self._join_group(lane, frozenset([own.name]), own)
 
     def _wait(self, group: _Group, full: _Limit) -> None:
         """Let the first lane of a group wait for a limit."""
