@@ -1,6 +1,6 @@
 """Enqueuing jobs. If a transaction fails, its own reply tells why.
 
-A transaction fails if a unique key is taken, or if the queue has come under a limit. It then reads
+A transaction fails if a unique key is taken, or if the queue has got or lost a limit. It then reads
 which of the two is the case, so that the next attempt can take it into account.
 """
 
@@ -69,7 +69,7 @@ async def enqueue(site: Site, new: NewJob) -> JobId:
     failed, waiting = 0, None
     while failed < TRIES_MAX:
         try:
-            new, job_id = await try_enqueue(site, new)
+            job_id = await try_enqueue(site, new)
         except NotDone as error:
             explain_denial(error, site.places, (new,))
             waiting = waiting or RoomWait(site.timer)
@@ -81,8 +81,8 @@ async def enqueue(site: Site, new: NewJob) -> JobId:
     raise Contended
 
 
-async def try_enqueue(site: Site, new: NewJob) -> tuple[NewJob, JobId | None]:
-    """Make one attempt; return the job for the next one, and the id if there is no need for that.
+async def try_enqueue(site: Site, new: NewJob) -> JobId | None:
+    """Make one attempt; return the id, or None if another attempt is needed.
 
     Raises:
         DuplicateJob, Misuse: see `JobStore.enqueue`.
@@ -90,12 +90,12 @@ async def try_enqueue(site: Site, new: NewJob) -> tuple[NewJob, JobId | None]:
     known, move = _as_last_known(site, new)
     reply = await _try_admitting(site, known, move) or await _try(site, known, move)
     if reply.succeeded:
-        return new, made_id(new, reply.replies[0])
+        return made_id(new, reply.replies[0])
     limit, *unique = range_replies(reply)
     site.limits.note_queue(new.queue, is_limited=bool(limit.kvs))
     if not unique or (taken := only(unique[0])) is None:
-        return new, None
-    return new, await _in_place_of(site, limited(new) if limit.kvs else new, taken)
+        return None
+    return await _in_place_of(site, limited(new) if limit.kvs else new, taken)
 
 
 def _as_last_known(site: Site, new: NewJob) -> tuple[NewJob, Move]:

@@ -125,7 +125,7 @@ async def _handle(term: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
     new = replace(counting[at], origin=replace(own, compare=(term.guard(), *own.compare)))
     for _ in range(TRIES_MAX):
         try:
-            new, job_id = await try_enqueue(site, new)
+            job_id = await try_enqueue(site, new)
         except DuplicateJob as error:
             job_id = error.job_id
         if job_id is not None:
