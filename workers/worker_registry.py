@@ -12,6 +12,7 @@ from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
 from coord.workers.jobs.functions import (
     KnownFunctions,
@@ -26,7 +27,7 @@ from coord.workers.jobs.queue_patterns import best_match
 
 OLDEST_PEER = (0, 4)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
-KINDS_MAX = 16  # kinds of left jobs read per queue
+KINDS_MAX = 16  # kinds of left jobs in the first read of a queue
 ITEMS_MAX = 1000  # jobs read per kind
 
 
@@ -208,8 +209,9 @@ def unrun_text(name: str, why: str) -> str:
 
 async def wanted_in(client: KeyStore, places: KeyLayout, queue: str) -> list[Wanted]:
     """Return what workers need to run the left jobs of a queue, as far as there are any."""
-    announced = await client.get(places.queue(queue).wanted, prefix=True, limit=KINDS_MAX)
-    return [wanted for kv in announced.kvs if (wanted := decode_wanted(kv.value)) is not None]
+    pages = Pages(client, places.queue(queue).wanted, limit=KINDS_MAX, most=16 * KINDS_MAX)
+    announced = [kv async for page in pages for kv in page.kvs]
+    return [wanted for kv in announced if (wanted := decode_wanted(kv.value)) is not None]
 
 
 async def left_as(client: KeyStore, places: KeyLayout, job_id: JobId, job: Job) -> Wanted | None:

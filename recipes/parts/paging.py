@@ -1,14 +1,18 @@
-"""Reads a range page by page, or one page of it."""
+"""Reads a range page by page, or one page of it; or many small ranges together."""
 
+from collections.abc import Sequence
 from functools import partial
-from typing import Self
+from typing import Self, cast
 
 from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.large_reads import fitting, options, read_async
+from coord.errors import CoordError, ErrorCode
 from coord.protocol.requests import Range, RangeReply, SortOrder
 from coord.recipes.parts.interfaces import KeyStore
+
+READS_MAX = 500  # in one request
 
 
 class Pages:
@@ -91,6 +95,21 @@ async def read_page(
     op = Range(start, end, limit, revision, sort_order=sort_order, value_prefix=value_prefix)
     reply, fit = await read_async(partial(ask, client), fitting(op))
     return reply, fit.limit
+
+
+async def read_each(client: KeyStore, reads: Sequence[Range]) -> list[RangeReply]:
+    """Return the reply for each read. With many reads or large values, their revisions differ."""
+    found: list[RangeReply] = []
+    for first in range(0, len(reads), READS_MAX):
+        some = reads[first : first + READS_MAX]
+        try:
+            found += cast("Sequence[RangeReply]", (await client.txn(success=some)).replies)
+        except CoordError as error:
+            if error.code is not ErrorCode.REPLY_TOO_LARGE or len(some) == 1:
+                raise
+            for half in (some[: len(some) // 2], some[len(some) // 2 :]):
+                found += await read_each(client, half)
+    return found
 
 
 async def ask(client: KeyStore, op: Range) -> RangeReply:

@@ -8,13 +8,13 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import SortOrder, SortTarget, TxnOp
-from coord.workers.jobs.job import PRIORITY_MAX, decode_ending, decode_job, rank
+from coord.workers.jobs.job import decode_ending
 from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queues import QueueView, waited_ms
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
-QUEUES_MAX = 8  # only the queues with the most jobs are read
+QUEUES_MAX = 8  # only the queues with the most ended jobs are read
 ENDED_JOBS = 4  # last ended jobs read of each queue; few, because their results may be large
 
 
@@ -26,15 +26,9 @@ class JobTimes(msgspec.Struct, frozen=True):
 
 
 async def read_job_times(store: JobStore, queues: Iterable[QueueView]) -> JobTimes:
-    """Read the oldest ready jobs and the last ended jobs of the busiest queues."""
+    """Return the longest wait in all queues, and the running time in the busiest ones."""
     queues = list(queues)
     now_unix_ms = store.site.timer.now_unix_ms()
-    ready = [
-        # Within a priority, the oldest job comes first.
-        ops.get(store.places.queue(queue).ready + rank(priority).encode(), prefix=True, limit=1)
-        for queue in _busiest(queues, State.READY)
-        for priority in range(PRIORITY_MAX + 1)
-    ]
     ended = [
         ops.get(
             store.places.queue(queue).done,
@@ -45,17 +39,13 @@ async def read_job_times(store: JobStore, queues: Iterable[QueueView]) -> JobTim
         )
         for queue in _busiest(queues, State.DONE)
     ]
-    waits_ms = [
-        now_unix_ms - max(job.created_unix_ms, job.due_unix_ms)
-        for value in await _values(store, ready)
-        if (job := decode_job(value)) is not None and job.created_unix_ms
-    ]
+    wait_ms = max((waited_ms(queue, now_unix_ms) for queue in queues), default=0)
     runs_ms = [
         ending.ended_unix_ms - ending.started_unix_ms
         for value in await _values(store, ended)
         if (ending := decode_ending(value)) is not None and ending.started_unix_ms
     ]
-    return JobTimes(max(0, *waits_ms, 0), max(0, round(median(runs_ms))) if runs_ms else 0)
+    return JobTimes(wait_ms, max(0, round(median(runs_ms))) if runs_ms else 0)
 
 
 def _busiest(queues: Iterable[QueueView], state: State) -> list[str]:

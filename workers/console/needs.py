@@ -3,7 +3,9 @@
 These are the findings of `coord doctor`, and gates and pipelines that wait for an approval.
 """
 
-from collections.abc import AsyncIterator, Iterator
+import re
+from collections import Counter
+from collections.abc import Iterator
 from itertools import groupby
 from typing import Any
 
@@ -12,6 +14,7 @@ import msgspec
 from coord.diagnostics.finding import Finding, Severity
 from coord.errors import Refused
 from coord.workers.console.console import Console
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
@@ -19,11 +22,12 @@ from coord.workers.overview.findings import findings
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import GATE
-from coord.workers.pipelines.run import RUN_ENDED
+from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.views.pipeline_text import at_work
 
-SHOWN_MAX = 200
-EXPLAINED_MAX = 20  # gates, and pipelines, checked for missing approvals
+SHOWN_MAX = 200  # findings, and as many approvals
+EXPLAINED_MAX = 20  # only for programs that import it; all gates and pipelines are examined
+_DIGITS = re.compile(r"\d+")
 
 
 class Offer(msgspec.Struct, frozen=True):
@@ -67,22 +71,48 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
     found = findings(facts)
     serious = [finding for finding in found if finding.severity is not Severity.NOTE]
     by_subject = sorted(serious, key=lambda finding: finding.about)
-    approvals = [need async for need in _pipelines(console, overview)]
-    gated = _gated_queues(overview) | {f"pipeline {need.name}" for need in approvals}
+    approvals = [*_gates(facts.runs), *await _pipelines(console, facts.runs)]
+    gated = _gated_queues(overview) | {
+        f"pipeline {need.name}" for need in approvals if need.kind == "pipeline"
+    }
     subjects = [
         (about, list(some))
         for about, some in groupby(by_subject, key=lambda finding: finding.about)
         if about not in gated
     ]
-    subjects.sort(key=lambda each: each[1][0].severity is not Severity.ERROR)
-    needs = [_need(overview, facts.runs, *each) for each in subjects[:SHOWN_MAX]]
+    subjects = _in_turns(subjects)
+    queues = {f"queue {each.name}": each for each in overview.queues}
+    needs = [
+        _need(overview, facts.runs, about, some, queues.get(about))
+        for about, some in subjects[:SHOWN_MAX]
+    ]
     if others := len(subjects[SHOWN_MAX:]):
         text = f"{others} more need attention; coord doctor lists them all"
         needs.append(Need("warning", "others", "", (text,)))
-    needs += [need async for need in _gates(console)]
-    needs += approvals
+    needs += approvals[:SHOWN_MAX]
+    if others := len(approvals[SHOWN_MAX:]):
+        needs.append(Need("waits", "others", "", (f"{others} more wait for an approval",)))
     order = ("error", "warning", "waits")
-    return sorted(needs, key=lambda need: (order.index(need.severity), -need.dead))
+    return sorted(
+        needs,
+        key=lambda need: (
+            order.index(need.severity),
+            -need.dead,
+            need.kind == "others",
+            need.kind,
+            need.name,
+        ),
+    )
+
+
+def _in_turns(subjects: list[tuple[str, list[Finding]]]) -> list[tuple[str, list[Finding]]]:
+    """Order subjects so that a thousand with one kind of trouble do not hide another kind."""
+    seen, ranks = Counter[str](), {}
+    for about, some in subjects:
+        kind = about.partition(" ")[0] + "".join(_DIGITS.sub("", each.text)[:24] for each in some)
+        seen[kind] += 1
+        ranks[about] = (seen[kind], some[0].severity is not Severity.ERROR)
+    return sorted(subjects, key=lambda each: ranks[each[0]])
 
 
 def _gated_queues(overview: Overview) -> set[str]:
@@ -95,12 +125,13 @@ def _gated_queues(overview: Overview) -> set[str]:
     }
 
 
-def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) -> Need:
+def _need(
+    overview: Overview, runs: RunHealth, about: str, some: list[Finding], queue: QueueView | None
+) -> Need:
     kind, _, name = about.partition(" ")
     # Findings name a command that shows more. The page has a link instead.
     texts = tuple(finding.text.partition("; see coord ")[0] for finding in some)
     details = tuple(finding.detail for finding in some if finding.detail)
-    queue = next((each for each in overview.queues if about == f"queue {each.name}"), None)
     offers = _queue_offers(queue, overview.revision) if queue else _run_offers(runs, kind, name)
     if queue and "pause" in queue.shut:
         details = (_pause_text(queue), *details)
@@ -152,15 +183,10 @@ def _queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
         yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match}, question)
 
 
-async def _gates(console: Console) -> AsyncIterator[Need]:
-    shut = [gate for gate, state in await console.gates.list() if not state.is_open]
-    for gate in shut[:EXPLAINED_MAX]:
-        try:
-            found = await console.gates.explain(gate.name)
-        except Refused:
-            continue  # it was removed in the meantime
+def _gates(runs: RunHealth) -> Iterator[Need]:
+    for found in runs.shut:
         if found.signals:
-            since = found.state.since_unix_ms
+            gate, since = found.gate, found.state.since_unix_ms
             behind = f"; {_jobs(found.ready)} behind it" if gate.queue else ""
             yield Need(
                 "waits",
@@ -177,31 +203,26 @@ async def _gates(console: Console) -> AsyncIterator[Need]:
             )
 
 
-async def _pipelines(console: Console, overview: Overview) -> AsyncIterator[Need]:
-    waiting = [
-        (pipeline_id, run)
-        for pipeline_id, run in overview.pipelines
-        if run.state not in RUN_ENDED and not at_work(run)
-    ]
-    for pipeline_id, run in waiting[:EXPLAINED_MAX]:
+async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
+    async def approval(living: tuple[str, Run]) -> Need | None:
+        pipeline_id, run = living
         try:
-            found = await console.pipelines.explain(pipeline_id)
+            if not (await console.pipelines.spec(pipeline_id)).signal_names:
+                return None
+            found = await console.pipelines.explain(pipeline_id, brief=True)
         except Refused:
-            continue  # it was removed in the meantime
-        signals = tuple(dict.fromkeys(name for stage in found.stages for name in stage.signals))
-        if signals:
-            text = f"waits: {found.waits_for}"
-            path = f"/api/pipelines/{pipeline_id}"
-            offers = tuple(_signal(path, signal, run.title) for signal in signals)
-            yield Need(
-                severity="waits",
-                kind="pipeline",
-                name=pipeline_id,
-                texts=(text,),
-                details=(),
-                offers=offers,
-                title=run.title,
-            )
+            return None  # it was removed in the meantime
+        signals = dict.fromkeys(name for stage in found.stages for name in stage.signals)
+        path, texts = f"/api/pipelines/{pipeline_id}", (f"waits: {found.waits_for}",)
+        offers = tuple(_signal(path, signal, run.title) for signal in signals)
+        return (
+            Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title) if offers else None
+        )
+
+    waiting = [
+        each for each in runs.living if each[1].state not in RUN_ENDED and not at_work(each[1])
+    ]
+    return list(filter(None, await with_each(waiting, approval)))
 
 
 def _jobs(ready: int) -> str:

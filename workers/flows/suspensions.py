@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_each
 from coord.workers.flows.records import Record, decode_record, encode_record
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.error_groups import ErrorGroup
@@ -66,7 +66,10 @@ async def suspended_jobs(site: Site, queue: str) -> AsyncIterator[dict[JobId, Re
 async def suspended_groups(site: Site, queues: Iterable[str]) -> list[SuspendedGroup]:
     """Return the suspended jobs of some queues by cause, the largest group first."""
     groups: dict[tuple[str, str, str], SuspendedGroup] = {}
-    for queue in queues:
+    places = {queue: site.places.queue(check_name("queue", queue)).suspended for queue in queues}
+    reads = [ops.get(place, prefix=True, count_only=True) for place in places.values()]
+    counted = zip(places, await read_each(site.client, reads), strict=True)
+    for queue in (queue for queue, reply in counted if reply.count):
         async for page in suspended_jobs(site, queue):
             for job, record in page.items():
                 key, since = (queue, record.function, record.cause), record.started_unix_ms

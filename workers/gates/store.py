@@ -17,6 +17,7 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import GateFailed, UnknownGate
@@ -103,13 +104,12 @@ class GateStore:
     async def list(self) -> list[tuple[Gate, GateState]]:
         """Return all gates and their states, by name."""
         prefix = self._places.now
-        reply = await self._client.get(prefix, prefix=True)
-        kvs = {kv.key: kv for kv in reply.kvs}
+        kvs, revision = await read_all(self._client, prefix, prefix=True)
         names = [key.removeprefix(prefix).split(b"/")[0].decode() for key in kvs]
         found = []
         for name in dict.fromkeys(names):
             status = self._status(
-                kvs.get(self._places.spec(name)), kvs.get(self._places.state(name)), reply.revision
+                kvs.get(self._places.spec(name)), kvs.get(self._places.state(name)), revision
             )
             if status is not None:
                 found.append((status.gate, status.state))

@@ -1,9 +1,11 @@
 """Counts and lists dead and retrying jobs by their kind of error; see `error_kinds`.
 
-Counting takes one request for each kind, however many jobs it has.
+Counting takes a few requests, however many jobs and kinds there are.
 """
 
+from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Sequence
+from functools import partial
 from itertools import pairwise
 
 import msgspec
@@ -13,6 +15,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.key_counts import count_by_folder
+from coord.recipes.parts.paging import read_each
 from coord.workers.jobs.error_kinds import ErrorKind, error_entry, is_retrying
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import every_job
@@ -22,7 +26,8 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
-KINDS_MAX = 200
+KINDS_MAX = 200  # described, the largest
+KINDS_OF_QUEUE = 5  # described besides, so that no queue is left without its errors
 _STATES = (State.DEAD, State.LATER)
 _STEPS_MAX = 256  # in one transaction
 
@@ -55,42 +60,55 @@ class ErrorGroup(msgspec.Struct, frozen=True):
 
 
 async def error_groups(site: Site, queue: str = "") -> list[ErrorGroup]:
-    """Return up to KINDS_MAX groups of one queue or of all, the largest first."""
-    places = site.places
-    within = places.errors + (f"{check_name('queue', queue)}/".encode() if queue else b"")
-    end, groups = ops.prefix_end(within), []
-    coming = (await site.client.get(within, range_end=end, limit=1)).kvs
-    for _ in range(KINDS_MAX):
-        if not coming:
-            break
-        own, _, rest = coming[0].key.removeprefix(places.errors).decode().partition("/")
-        group_id = f"{own}:{rest.partition('/')[0]}"
-        reads: list[TxnOp] = []
-        for place in (_place(site, group_id, state) for state in _STATES):
-            reads += [
-                ops.get(place, prefix=True, count_only=True),
-                ops.get(place, prefix=True, limit=1),
-                ops.get(place, prefix=True, limit=1, sort_order=SortOrder.DESCEND),
-            ]
-        reads.append(ops.get(ops.prefix_end(_prefix(site, group_id)), range_end=end, limit=1))
-        *answers, following = range_replies(await site.client.txn(success=reads))
-        if ends := sorted((kv for answer in answers for kv in answer.kvs), key=_unix_ms):
-            kind, last = _kind(ends[0]), ends[-1]
-            group = ErrorGroup(
-                id=group_id,
-                queue=own,
-                name=kind.name,
-                text=kind.text,
-                dead=answers[0].count,
-                retrying=answers[3].count,
-                first_unix_ms=_unix_ms(ends[0]),
-                last_unix_ms=_unix_ms(last),
-                sample=str(_job_id(own, last.key)),
-                origin=kind.origin,
-            )
-            groups.append(group)
-        coming = following.kvs
-    return sorted(groups, key=_largest_first)
+    """Return the largest groups of one queue or of all, the largest first; all are counted."""
+    counts, seen, chosen = await _count_groups(site, queue), Counter[str](), list[str]()
+    for group_id in sorted(counts, key=lambda each: (-counts[each][0], -counts[each][1], each)):
+        seen[own := group_id.partition(":")[0]] += 1
+        if len(chosen) < KINDS_MAX or seen[own] <= KINDS_OF_QUEUE:
+            chosen.append(group_id)
+    reads = [
+        (group_id, ops.get(_place(site, group_id, state), prefix=True, limit=1, sort_order=order))
+        for group_id in chosen
+        for state, count in zip(_STATES, counts[group_id], strict=True)
+        for order in (SortOrder.NONE, SortOrder.DESCEND)[:count]
+    ]
+    ends: dict[str, list[KeyValue]] = {group_id: [] for group_id in chosen}
+    replies = await read_each(site.client, [read for _, read in reads])
+    for (group_id, _), reply in zip(reads, replies, strict=True):
+        ends[group_id] += reply.kvs
+    return [_group(each, counts[each], ends[each]) for each in chosen if ends[each]]
+
+
+async def _count_groups(site: Site, queue: str) -> dict[str, list[int]]:
+    """Return the numbers of dead and of retrying jobs, by the id of their group."""
+    errors, states = site.places.errors, [state.value for state in _STATES]
+    within = errors + (f"{check_name('queue', queue)}/".encode() if queue else b"")
+    counts: dict[str, list[int]] = {}
+    for folder, count in (await count_by_folder(site.client, within, 2 if queue else 3)).items():
+        own, kind, state, _ = folder.removeprefix(errors).decode().split("/")
+        counts.setdefault(f"{own}:{kind}", [0, 0])[states.index(state)] = count
+    return counts
+
+
+def _group(group_id: str, counts: Sequence[int], ends: Sequence[KeyValue]) -> ErrorGroup:
+    queue, first, last = (
+        group_id.partition(":")[0],
+        min(ends, key=_unix_ms),
+        max(ends[::-1], key=_unix_ms),
+    )
+    kind = _kind(first)
+    return ErrorGroup(
+        id=group_id,
+        queue=queue,
+        name=kind.name,
+        text=kind.text,
+        dead=counts[0],
+        retrying=counts[1],
+        first_unix_ms=_unix_ms(first),
+        last_unix_ms=_unix_ms(last),
+        sample=str(_job_id(queue, last.key)),
+        origin=kind.origin,
+    )
 
 
 async def counts_between(site: Site, group_id: str, times_unix_ms: Sequence[int]) -> list[int]:
@@ -131,7 +149,14 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
     delayed jobs of the queue; it is left out if the user may not write.
     """
     found: list[ErrorGroup] = []
-    for queue in queues:
+    places = [
+        (queue, place)
+        for queue in map(partial(check_name, "queue"), queues)
+        for place in (site.places.queue(queue).dead, site.places.errors + f"{queue}/".encode())
+    ]
+    reads = [ops.get(place, prefix=True, count_only=True) for _, place in places]
+    counted = zip(places, await read_each(site.client, reads), strict=True)
+    for queue in dict.fromkeys(queue for (queue, _), reply in counted if reply.count):
         groups = await error_groups(site, queue)
         if not await _fit(site, queue, groups):
             with if_permitted():
@@ -147,9 +172,10 @@ async def _fit(site: Site, queue: str, groups: Sequence[ErrorGroup]) -> bool:
         each.id != f"{queue}:{ErrorKind(each.name, each.text, each.origin).hash}" for each in groups
     ):
         return False  # written by 0.3.0, whose hashes cover no origin
-    if len(groups) == KINDS_MAX:
-        return True  # the others are unknown
     at = site.places.queue(queue)
+    if len(groups) == KINDS_MAX:  # too many for one transaction
+        indexed = sum(dead for dead, _ in (await _count_groups(site, queue)).values())
+        return indexed == (await site.client.get(at.dead, prefix=True, count_only=True)).count
     places = [at.dead, *(_place(site, each.id, State.DEAD) for each in groups)]
     reads = [ops.get(place, prefix=True, count_only=True) for place in places]
     reads += [ops.get(_place(site, each.id, State.LATER), prefix=True, limit=1) for each in groups]

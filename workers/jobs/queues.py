@@ -1,18 +1,18 @@
 """Queues as a whole: their names, number of jobs, limits, and why they are closed."""
 
-from collections.abc import Container, Mapping, Sequence
-from functools import partial
+from collections.abc import Mapping, Sequence
 
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.errors import ErrorCode, Refused
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Range, RangeReply, TxnOp
+from coord.protocol.requests import Range, TxnOp
 from coord.recipes.parts.key_counts import count_by_folder
+from coord.recipes.parts.paging import read_each
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.job import PRIORITY_DEFAULT, decode_job, rank
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import check_name
@@ -25,7 +25,6 @@ from coord.workers.jobs.queue_names import (
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
-_QUEUES_PER_READ = 250  # each needs up to four operations of a transaction's 1,024
 PAUSE = b"pause"
 
 
@@ -43,6 +42,7 @@ class QueueView:
         revision: the revision at which all this was read.
         paused_by: the user who paused it; "" if unknown.
         suspended: how many of its jobs are durable functions that wait for a fix.
+        heads: the first ready job of each priority, as stored; only `views` reads them.
     """
 
     name: str
@@ -53,6 +53,7 @@ class QueueView:
     revision: int
     paused_by: str = ""
     suspended: int = 0
+    heads: tuple[KeyValue, ...] = field(default=(), eq=False, repr=False)
 
 
 async def queues(site: Site) -> list[str]:
@@ -72,27 +73,54 @@ async def view(site: Site, queue: str) -> QueueView:
     reply = await site.client.txn(success=[*reads, *_details(at).values()])
     answers = iter(range_replies(reply))
     counts = {place: next(answers).count for place in counted}
-    return _view(queue, at, counts, dict(zip(_details(at), answers, strict=True)), reply.revision)
+    details = {place: each.kvs for place, each in zip(_details(at), answers, strict=True)}
+    return _view(queue, at, counts, details, reply.revision)
 
 
 async def views(site: Site) -> list[QueueView]:
     """Return the views of all that `queues` names, in a few reads of different revisions."""
+    client, places = site.client, site.places
     try:
-        counts = await count_by_folder(site.client, site.places.queues, depth=2)
+        counts = await count_by_folder(client, places.queues, depth=2)
+        stored = {queue_of_key(places, folder) for folder in counts}
+        names = sorted(stored | await served_queues(client, places))
     except Refused as error:
-        return await with_each(await _own_queues(site, error), partial(view, site))
-    stored = {queue_of_key(site.places, folder) for folder in counts}
-    names = sorted(stored | await served_queues(site.client, site.places))
-    found: list[QueueView] = []
-    for first in range(0, len(names), _QUEUES_PER_READ):
-        some = {name: site.places.queue(name) for name in names[first : first + _QUEUES_PER_READ]}
-        reads = {
-            place: read for at in some.values() for place, read in _details(at, counts).items()
-        }
-        reply = await site.client.txn(success=list(reads.values()))
-        answers = dict(zip(reads, range_replies(reply), strict=True))
-        found += [_view(name, at, counts, answers, reply.revision) for name, at in some.items()]
-    return found
+        names, counts = await _own_queues(site, error), {}
+        for name in names:
+            counts |= await count_by_folder(client, places.queue(name).prefix)
+    keys = [places.queue(name) for name in names]
+    heads = await _heads(site, {at.ready: counts[at.ready] for at in keys if at.ready in counts})
+    reads = {
+        place: ops.get(place, prefix=place is at.shut)
+        for at in keys
+        for place in (at.shut, at.limit, at.pauser)
+        if place in counts
+    }
+    replies = zip(reads, await read_each(client, list(reads.values())), strict=True)
+    details = heads | {place: reply.kvs for place, reply in replies}
+    revision = (await client.txn()).revision
+    return [
+        _view(name, at, counts, details, revision, heads.get(at.ready, ()))
+        for name, at in zip(names, keys, strict=True)
+    ]
+
+
+async def _heads(site: Site, counts: Mapping[bytes, int]) -> dict[bytes, tuple[KeyValue, ...]]:
+    """Return the first job of each priority in some places, whose numbers of jobs are known."""
+    usual = rank(PRIORITY_DEFAULT).encode()  # which most queues have alone, so one read is enough
+    reads = [ops.get(place + usual, prefix=True, limit=1) for place in counts]
+    replies = zip(counts, await read_each(site.client, reads), strict=True)
+    heads = {place: reply.kvs for place, reply in replies if reply.count == counts[place]}
+    starts = {place: place for place in counts if place not in heads}
+    while starts:
+        reads = [ops.get(starts[at], range_end=ops.prefix_end(at), limit=1) for at in starts]
+        replies = zip(starts, await read_each(site.client, reads), strict=True)
+        starts = {}
+        for place, reply in replies:
+            heads[place] = heads.get(place, ()) + reply.kvs
+            if reply.more:  # the first digit of an item is its rank
+                starts[place] = ops.prefix_end(reply.kvs[0].key[: len(place) + 1])
+    return heads
 
 
 async def _own_queues(site: Site, refusal: Refused) -> list[str]:
@@ -102,13 +130,13 @@ async def _own_queues(site: Site, refusal: Refused) -> list[str]:
     raise refusal
 
 
-def _details(at: QueueKeys, used: Container[bytes] | None = None) -> dict[bytes, Range]:
-    """Return the reads for all but the counts, by place; with `used`, only of those places."""
-    places = ((at.shut, True, 0), (at.limit, False, 0), (at.pauser, False, 0), (at.ready, True, 1))
+def _details(at: QueueKeys) -> dict[bytes, Range]:
+    """Return the reads for all but the counts, by place."""
     return {
-        place: ops.get(place, prefix=is_folder, limit=limit, keys_only=place == at.ready)
-        for place, is_folder, limit in places
-        if used is None or place in used
+        at.shut: ops.get(at.shut, prefix=True),
+        at.limit: ops.get(at.limit),
+        at.pauser: ops.get(at.pauser),
+        at.ready: ops.get(at.ready, prefix=True, limit=1, keys_only=True),
     }
 
 
@@ -116,13 +144,14 @@ def _view(
     name: str,
     at: QueueKeys,
     counts: Mapping[bytes, int],
-    details: Mapping[bytes, RangeReply],
+    details: Mapping[bytes, Sequence[KeyValue]],
     revision: int,
+    heads: tuple[KeyValue, ...] = (),
 ) -> QueueView:
-    def kvs(place: bytes) -> Sequence[KeyValue]:
-        return details[place].kvs if place in details else ()
+    def text(place: bytes) -> str:
+        return _text(kvs[0].value) if (kvs := details.get(place)) else ""
 
-    dead = counts.get(at.dead, 0)
+    dead, shut, ready = counts.get(at.dead, 0), details.get(at.shut, ()), details.get(at.ready)
     return QueueView(
         name=name,
         counts={
@@ -133,13 +162,21 @@ def _view(
             State.DEAD: dead,
             State.DONE: max(0, counts.get(at.done, 0) - dead),  # dead jobs have an ending, too
         },
-        shut={_text(kv.key.removeprefix(at.shut)): _text(kv.value) for kv in kvs(at.shut)},
-        limit="".join(_text(kv.value) for kv in kvs(at.limit)),
-        oldest_item="".join(kv.key.removeprefix(at.ready).decode() for kv in kvs(at.ready)),
+        shut={_text(kv.key.removeprefix(at.shut)): _text(kv.value) for kv in shut},
+        limit=text(at.limit),
+        oldest_item=ready[0].key.removeprefix(at.ready).decode() if ready else "",
         revision=revision,
-        paused_by="".join(_text(kv.value) for kv in kvs(at.pauser)),
+        paused_by=text(at.pauser),
         suspended=counts.get(at.suspended, 0),
+        heads=heads,
     )
+
+
+def waited_ms(queue: QueueView, now_unix_ms: int) -> int:
+    """Return how long the oldest ready job of one of the `views` has waited; 0 if there is none."""
+    jobs = (decode_job(kv.value) for kv in queue.heads)
+    since = [max(job.created_unix_ms, job.due_unix_ms) for job in jobs if job]
+    return max(0, now_unix_ms - min(filter(None, since), default=now_unix_ms))
 
 
 async def pause(site: Site, queue: str, reason: str) -> None:

@@ -1,8 +1,7 @@
 """LimitStore: sets limits, and reads them at one revision. The steward enforces them."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Mapping, Sequence
 
 from attrs import evolve, frozen
 
@@ -14,6 +13,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
+from coord.recipes.parts.paging import Pages, read_each
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
@@ -40,6 +40,7 @@ from coord.workers.reconcile.reconciler import collect
 LIMITS_MAX = 160  # per read
 ENTRIES_MAX = 10_000  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
+_COUNTED = (b"admitted/", b"waiting/", b"pause/")
 
 
 @frozen
@@ -137,23 +138,26 @@ async def read_limits(
             if kvs and waiting.more and queue_of(name) is None:
                 waiting_at = places.waiting(name)
                 kvs += await _of_other_queues(client, waiting_at, kvs[-1].key, windows[name])
-            view = _view(places, name, (rule, bucket, admitted, waiting), kvs, now_unix_ms)
-            views[name] = evolve(view, is_paused=pauses.count > 0)
+            entries = filter(None, (_entry(places.waiting(name), kv) for kv in kvs))
+            counts = admitted.count, waiting.count, pauses.count
+            views[name] = _view(name, rule, only(bucket), counts, now_unix_ms, entries)
+    return await _with_units(client, places, views)
+
+
+async def _with_units(
+    client: JobClient, places: KeyLayout, views: dict[str, LimitView]
+) -> dict[str, LimitView]:
+    """Add how much the admitted jobs of limits cost, a moment after they were counted."""
+
+    async def with_units(view: LimitView) -> LimitView:
+        if not view.admitted:
+            return evolve(view, units=0)
+        pages = Pages(client, places.admitted(view.name), limit=ENTRIES_MAX)
+        costs = [read_admission(kv.value)[1] async for page in pages for kv in page.kvs]
+        return evolve(view, units=sum(costs))
+
     costly = [view for view in views.values() if view.rule and view.rule.cost]
-    units = await with_each(costly, partial(_units, client, places))
-    return views | {it.name: evolve(it, units=own) for it, own in zip(costly, units, strict=True)}
-
-
-async def _units(client: JobClient, places: KeyLayout, view: LimitView) -> int:
-    """Return how much the admitted jobs of a limit cost, a moment after they were counted."""
-    units, start = 0, places.admitted(view.name)
-    end, more = ops.prefix_end(start), view.admitted > 0
-    while more:
-        page = await client.get(start, range_end=end, limit=ENTRIES_MAX)
-        units += sum(read_admission(kv.value)[1] for kv in page.kvs)
-        if more := page.more:
-            start = ops.key_after(page.kvs[-1].key)
-    return units
+    return views | {each.name: each for each in await with_each(costly, with_units)}
 
 
 async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
@@ -161,19 +165,36 @@ async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
 
     Those of debounce and order keys are left out: there may be one for each job.
     """
-    prefix = places.limits
-    skipped = sorted(prefix + name.encode() for name in BUILT_IN_LIMITS)
-    names: dict[str, None] = {}
-    for start, end in zip((b"", *map(ops.prefix_end, skipped)), (*skipped, b""), strict=True):
-        folders = await count_by_folder(client, prefix, start=start, end=end)
-        names.update(dict.fromkeys(name_of(places, folder) for folder in folders))
-    return list(names)
+    return list(dict.fromkeys(name_of(places, each) for each in await _folders(client, places, 1)))
 
 
 async def count_limits(client: JobClient, places: KeyLayout, now_unix_ms: int) -> list[LimitView]:
     """Return all limits with their counts, but without the entries of waiting jobs."""
-    windows = dict.fromkeys(await limit_names(client, places), 0)
-    return list((await read_limits(client, places, windows, now_unix_ms)).values())
+    counts = await _folders(client, places, 2)
+    names = dict.fromkeys(name_of(places, folder) for folder in counts)
+    keys = [key for name in names for key in (places.rule(name), places.bucket(name))]
+    replies = await read_each(client, [ops.get(key) for key in keys if key in counts])
+    stored = {kv.key: kv for reply in replies for kv in reply.kvs}
+    rules = {name: stored_rule(name, kv) for name in names if (kv := stored.get(places.rule(name)))}
+    views = {
+        name: _view(
+            name,
+            rule_for(name, rules),
+            stored.get(places.bucket(name)),
+            [counts.get(places.limit(name) + part, 0) for part in _COUNTED],
+            now_unix_ms,
+        )
+        for name in names
+    }
+    return list((await _with_units(client, places, views)).values())
+
+
+async def _folders(client: JobClient, places: KeyLayout, depth: int) -> dict[bytes, int]:
+    skipped = sorted(places.limits + name.encode() for name in BUILT_IN_LIMITS)
+    counts: dict[bytes, int] = {}
+    for start, end in zip((b"", *map(ops.prefix_end, skipped)), (*skipped, b""), strict=True):
+        counts |= await count_by_folder(client, places.limits, depth, start=start, end=end)
+    return counts
 
 
 def name_of(places: KeyLayout, key: bytes) -> str:
@@ -204,27 +225,26 @@ def _rule(limit: str, answer: object) -> StoredRule:
 
 
 def _view(
-    places: KeyLayout,
     name: str,
-    answers: tuple[StoredRule, RangeReply, RangeReply, RangeReply],
-    kvs: list[KeyValue],
+    stored: StoredRule,
+    bucket: KeyValue | None,
+    counts: Sequence[int],
     now_unix_ms: int,
+    entries: Iterable[tuple[JobId, KeyValue]] = (),
 ) -> LimitView:
-    stored, bucket_reply, admitted, waiting = answers
-    kept = only(bucket_reply)
-    counted = (decode_bucket(kept.value), kept.mod_revision) if kept else (None, 0)
-    entries = [entry for kv in kvs if (entry := _entry(places.waiting(name), kv))]
-    entries.sort(key=lambda entry: order(entry[0]))
+    counted = (decode_bucket(bucket.value), bucket.mod_revision) if bucket else (None, 0)
+    admitted, waiting, pauses = counts
     return LimitView(
         name=name,
         rule=stored.rule,
         rule_revision=stored.revision,
         bucket=bucket_of(stored, *counted, now_unix_ms),
-        admitted=admitted.count,
-        waiting_count=waiting.count,
-        waiting=tuple(entries),
+        admitted=admitted,
+        waiting_count=waiting,
+        waiting=tuple(sorted(entries, key=lambda entry: order(entry[0]))),
         set_user=stored.user,
         pattern="" if stored.name == name else stored.name,
+        is_paused=pauses > 0,
     )
 
 

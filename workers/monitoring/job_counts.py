@@ -2,15 +2,10 @@
 
 import asyncio
 from collections.abc import Mapping
-from functools import partial
 
 from attrs import field, frozen
 
-from coord.client import ops
-from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.job import decode_job
-from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.queues import QueueView, waited_ms
 from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -19,8 +14,10 @@ from coord.workers.overview.findings import LATE_MS
 from coord.workers.overview.reader import count_startable, read_queues
 from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
+from coord.workers.overview.unrun import Unrun, find_unrunnable
 from coord.workers.quotas.store import QuotaStore
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.worker_registry import living_workers
 
 
 @frozen
@@ -37,6 +34,7 @@ class JobNumbers:
         quotas: the quotas, with their usage.
         relays: the last report on each outbox.
         demand: for each queue, the jobs that run or could start now.
+        unrun: the jobs and schedules that no living worker can run.
     """
 
     queues: tuple[QueueView, ...]
@@ -48,48 +46,29 @@ class JobNumbers:
     relays: tuple[RelayReport, ...] = ()
     quotas: tuple[QuotaView, ...] = ()
     demand: Mapping[str, int] = field(factory=dict)
+    unrun: tuple[Unrun, ...] = ()
 
 
 async def count_jobs(store: JobStore) -> JobNumbers:
     """Count the jobs. They are never listed, so 100,000 jobs cost as much as ten."""
-    queues, _ = await read_queues(store)
-    waiting_s, found, workers, late, runs = await asyncio.gather(
-        with_each(queues, partial(_waiting_s, store)),
-        count_limits(store.client, store.places, store.site.timer.now_unix_ms()),
-        store.client.get(store.places.workers, prefix=True, count_only=True),
-        _schedules_late(store),
-        read_run_health(store.site),
+    client, places, timer = store.client, store.places, store.site.timer
+    (queues, _), schedules, limits, workers = await asyncio.gather(
+        read_queues(store),
+        ScheduleStore(client, places, timer).list(),
+        count_limits(client, places, timer.now_unix_ms()),
+        living_workers(client, places),
     )
+    now_unix_ms = timer.now_unix_ms()
+    late_unix_ms = now_unix_ms - LATE_MS
     return JobNumbers(
         queues,
-        dict(zip((queue.name for queue in queues), waiting_s, strict=True)),
-        {one.name: (one.waiting_count, one.room == 0) for one in found},
-        workers.count,
-        late,
-        runs,
+        {one.name: waited_ms(one, now_unix_ms) / 1000 for one in queues},
+        {one.name: (one.waiting_count, one.room == 0) for one in limits},
+        len(workers),
+        sum(one.next_unix_ms is not None and one.next_unix_ms < late_unix_ms for one in schedules),
+        await read_run_health(store.site, schedules),
         await read_reports(store),
-        tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
+        tuple(await QuotaStore(client, places, timer).list()),
         {one.name: one.counts[State.HELD] + await count_startable(store, one) for one in queues},
-    )
-
-
-async def _waiting_s(store: JobStore, queue: QueueView) -> float:
-    """Return how long the oldest ready job has waited, from the first job of each priority."""
-    if not queue.counts[State.READY]:
-        return 0.0
-    start = ready = store.places.queue(queue.name).ready
-    now_unix_ms, ages_ms = store.site.timer.now_unix_ms(), [0]
-    while kv := only(await store.client.get(start, range_end=ops.prefix_end(ready), limit=1)):
-        if job := decode_job(kv.value):
-            ages_ms.append(now_unix_ms - max(job.created_unix_ms, job.due_unix_ms))
-        start = ops.prefix_end(kv.key[: len(ready) + 1])  # the first digit is the rank
-    return max(ages_ms) / 1000
-
-
-async def _schedules_late(store: JobStore) -> int:
-    schedules = ScheduleStore(store.client, store.places, store.site.timer)
-    late_unix_ms = store.site.timer.now_unix_ms() - LATE_MS
-    return sum(
-        one.next_unix_ms is not None and one.next_unix_ms < late_unix_ms
-        for one in await schedules.list()
+        await find_unrunnable(store, workers, queues, schedules),
     )

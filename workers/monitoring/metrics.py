@@ -26,6 +26,19 @@ def _by_state(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
     }
 
 
+def _suspended(numbers: JobNumbers) -> dict[str, float]:
+    has_zeros = len(numbers.queues) <= QUEUES_MAX
+    return {each.name: each.suspended for each in numbers.queues if has_zeros or each.suspended}
+
+
+def _unrunnable(numbers: JobNumbers, kind: str) -> Counter[str]:
+    found = Counter[str]()
+    for each in numbers.unrun:
+        if each.about.startswith(f"{kind} "):
+            found[each.about.removeprefix(f"{kind} ")] += each.jobs or 1
+    return found
+
+
 def _quotas(numbers: JobNumbers) -> Iterator[tuple[tuple[str, ...], int, int]]:
     for view in numbers.quotas:
         if view.quota.max_jobs:
@@ -85,7 +98,9 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
     Metric("coord_jobs", GAUGE, "Jobs of a queue, by state.", _by_state,
            labels=("queue", "state")),
     Metric("coord_jobs_suspended", GAUGE, "Durable jobs that wait for a fix or a decision.",
-           lambda it: {queue.name: queue.suspended for queue in it.queues}, labels=("queue",)),
+           _suspended, labels=("queue",)),
+    Metric("coord_jobs_unrunnable", GAUGE, "Waiting jobs whose function no living worker can run.",
+           lambda it: _unrunnable(it, "queue"), labels=("queue",)),
     Metric("coord_queue_oldest_ready_seconds", GAUGE,
            "How long the oldest ready job has waited.",
            lambda it: it.waiting_s, labels=("queue",)),
@@ -93,6 +108,8 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
            lambda it: it.demand, labels=("queue",)),
     Metric("coord_queue_shut", GAUGE, "1 for each pause or gate that closes a queue.",
            _shut, labels=("queue", "by")),
+    Metric("coord_gate_stuck", GAUGE, "1 for each gate that has failed, or may never open.",
+           lambda it: {name: 1 for name, _ in it.runs.gates}, labels=("gate",)),
     Metric("coord_limit_waiting", GAUGE, "Jobs that wait for a limit.",
            lambda it: {name: waiting for name, (waiting, _) in it.limits.items()},
            labels=("limit",)),
@@ -120,6 +137,10 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
     Metric("coord_workers", GAUGE, "Workers that are alive.", lambda it: it.workers),
     Metric("coord_schedules_late", GAUGE, "Schedules that are overdue by more than ten seconds.",
            lambda it: it.schedules_late),
+    Metric("coord_schedule_unrunnable", GAUGE,
+           "1 for each schedule that is unreadable, or whose jobs no living worker can run.",
+           lambda it: dict.fromkeys((*_unrunnable(it, "schedule"), *it.runs.unreadable), 1),
+           labels=("schedule",)),
     Metric("coord_schedule_skipped_total", COUNTER,
            "Due times skipped because the previous run had not ended.",
            _by_schedule(lambda it: it.state.skipped), labels=("schedule",)),

@@ -4,19 +4,20 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from functools import partial
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member, statuses_of
 from coord.errors import CoordError
+from coord.recipes.parts.paging import read_each
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.holds import read_holds
-from coord.workers.jobs.listing import first_jobs
-from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import every_job
+from coord.workers.jobs.lookup import JobStatus, status_from_key
 from coord.workers.jobs.order import line_key, order_limit
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.quota import QuotaView
@@ -34,7 +35,7 @@ from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import order_reason
 from coord.workers.quotas.store import QuotaStore
 
-DEAD_LOOKED_AT = 50  # per queue
+DEAD_LOOKED_AT = 50  # per queue, as examples
 UNMOVED_MS = 1_000
 READS = 5  # number of reads to time, one after another
 
@@ -48,7 +49,7 @@ class QueueFacts:
         served_by: living workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
-        blocked: for those of them that block their order key, how many jobs wait behind each.
+        blocked: for all of them that block their order key, how many jobs wait behind each.
     """
 
     view: QueueView
@@ -121,25 +122,23 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
         if not statuses_of(members):  # a first log-in can take longer than they get to answer
             members, cluster = await _examine_members(store, compare_all)
         overview = await read_overview(store)
-        queues = tuple(await with_each(overview.queues, partial(_queue, store, overview)))
-        limits = await _limits(store)
-        return Facts(
+        facts = await quick_facts(store, overview)
+        unmoved, counts, flows, protections = await asyncio.gather(
+            _unmoved(store, overview, facts.queues, facts.limits),
+            _counts(store),
+            find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
+            find_protection_findings(store, has_outbox=bool(facts.relays)),
+        )
+        return evolve(
+            facts,
             unix_ms=now_unix_ms,
             members=members,
-            overview=overview,
-            queues=queues,
-            limits=limits,
-            due_unix_ms=await _soonest_due(store),
-            unmoved=await _unmoved(store, overview, queues, limits),
+            unmoved=unmoved,
             read_ms=read_ms,
-            counts=await _counts(store),
+            counts=counts,
             cluster=cluster,
-            quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
-            flows=await find_flow_findings(store),
-            relays=(relays := await read_reports(store)),
-            protections=await find_protection_findings(store, has_outbox=bool(relays)),
-            holds=await read_holds(store.client, store.places),
-            runs=await read_run_health(store.site),
+            flows=flows,
+            protections=protections,
         )
     except CoordError as error:
         trouble = str(error) or type(error).__name__
@@ -155,7 +154,7 @@ async def _examine_members(
 
 async def quick_facts(store: JobStore, overview: Overview) -> Facts:
     """Return the facts that a few small reads give, without timing or repeated reads."""
-    queues = tuple(await with_each(overview.queues, partial(_queue, store, overview)))
+    queues = await _queues(store, overview)
     return Facts(
         unix_ms=overview.unix_ms,
         members=overview.members,
@@ -166,7 +165,8 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         cluster=ClusterFacts(listed=overview.listed),
         quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
         relays=await read_reports(store),
-        runs=await read_run_health(store.site),
+        holds=await read_holds(store.client, store.places),
+        runs=await read_run_health(store.site, overview.schedules),
     )
 
 
@@ -216,7 +216,8 @@ async def _unmoved(
         return frozenset()
     timer = store.site.timer
     await timer.until(timer.now_unix_ms() + UNMOVED_MS)
-    firsts = await with_each(list(suspects), partial(store.client.get, prefix=True, limit=1))
+    reads = [ops.get(place, prefix=True, limit=1, keys_only=True) for place in suspects]
+    firsts = await read_each(store.client, reads)
     return frozenset(
         name
         for (name, key), reply in zip(suspects.values(), firsts, strict=True)
@@ -224,18 +225,28 @@ async def _unmoved(
     )
 
 
-async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueFacts:
-    served_by = tuple(
-        worker.name for worker in overview.workers if worker.runs(view.name) and not worker.ending
-    )
-    oldest: Iterable[JobStatus] = ()
-    dead: tuple[JobStatus, ...] = ()
-    if view.counts[State.READY]:
-        oldest = await first_jobs(store.site, view.name, [State.READY], 1, lambda _: True)
-    if view.counts[State.DEAD]:
-        dead = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs
-    blocked = [(found, count) for found in dead if (count := await _blocked_by(store, found))]
-    return QueueFacts(view, served_by, next(iter(oldest), None), dead, tuple(blocked))
+async def _queues(store: JobStore, overview: Overview) -> tuple[QueueFacts, ...]:
+    workers = [worker for worker in overview.workers if not worker.ending]
+    lines = await store.client.get(store.places.order_limits, prefix=True, count_only=True)
+    may_block = lines.count and any(view.counts[State.PARKED] for view in overview.queues)
+
+    def alive(view: QueueView) -> QueueFacts:
+        served_by = tuple(worker.name for worker in workers if worker.runs(view.name))
+        if not view.heads:
+            return QueueFacts(view, served_by)
+        oldest = status_from_key(JobId(view.name, view.oldest_item), State.READY, view.heads[0])
+        return QueueFacts(view, served_by, oldest)
+
+    async def with_dead(view: QueueView) -> QueueFacts:
+        dead, blocked = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs, []
+        if may_block:
+            async for found in every_job(store.site, view.name, State.DEAD):
+                blocked += [(found, count)] if (count := await _blocked_by(store, found)) else []
+        return evolve(alive(view), dead=dead, blocked=tuple(blocked))
+
+    dying = [view for view in overview.queues if view.counts[State.DEAD]]
+    read = {each.view.name: each for each in await with_each(dying, with_dead)}
+    return tuple(read.get(view.name) or alive(view) for view in overview.queues)
 
 
 async def _limits(store: JobStore) -> tuple[LimitView, ...]:

@@ -1,5 +1,6 @@
 """Detects problems from the collected facts. Pure functions."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 
 from coord.diagnostics.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
@@ -12,7 +13,7 @@ from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.queues import PAUSE
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
-from coord.workers.overview.facts import Facts, QueueFacts, free_slots
+from coord.workers.overview.facts import Facts, QueueFacts, free_slots, why_in_short
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.text import span_text
@@ -39,8 +40,12 @@ def findings(facts: Facts) -> list[Finding]:
             found.append(note("hold", text))
         found += _stewardship(facts, facts.overview)
         found += _workers(facts, facts.overview)
+        errors = defaultdict[str, list[ErrorGroup]](list)
+        for group in facts.overview.errors:
+            errors[group.queue].append(group)
         for queue in facts.queues:
             found += _queue(facts, facts.overview, queue)
+            found += _dead(f"queue {queue.view.name}", queue, errors[queue.view.name])
         found += [error(unrun.about, unrun.text) for unrun in facts.overview.unrun]
         found += _schedules(facts, facts.overview)
         found += run_findings(facts.runs, facts.unix_ms)
@@ -154,7 +159,6 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
         text = f"{_jobs(view.suspended)} suspended until a fix or a decision; see coord errors"
         yield warning(about, text)
     yield from map(_blocking, queue.blocked)
-    yield from _dead(about, queue, [each for each in overview.errors if each.queue == view.name])
 
 
 def _blocking(blocked: tuple[JobStatus, int]) -> Finding:
@@ -183,7 +187,9 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     dead = queue.view.counts[State.DEAD]
     if not dead:
         return
-    missing = sorted({found.name for found in queue.dead if _is_unknown(found.name, queue)})
+    causes = [(found.name, why_in_short(found)) for found in queue.dead]
+    causes += [(each.name, each.text) for each in groups if each.dead]
+    missing = sorted({name for name, cause in causes if cause.startswith("no job function named")})
     if missing:
         text = f"jobs died because workers know no function {', '.join(missing)}"
         yield error(about, f"{text}: start workers with the application that has it")
@@ -195,10 +201,6 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
         sorted({each.name for each in told} or {each.name for each in queue.dead})[:CAUSES_TOLD]
     )
     yield warning(about, f"{_jobs(dead)} dead, of {names}; see coord errors", "\n".join(lines))
-
-
-def _is_unknown(name: str, queue: QueueFacts) -> bool:
-    return any(cause.startswith(f"no job function named {name!r}") for cause in queue.causes)
 
 
 # --- schedules and limits -----------------------------------------------------------------------

@@ -1,37 +1,95 @@
 """Finds durable functions that need attention, for `coord doctor`."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from coord.diagnostics.finding import Finding, note, warning
+from coord.diagnostics.finding import Finding, Severity, note, warning
+from coord.recipes.parts.paging import Pages
 from coord.workers.errors import UnknownJob
-from coord.workers.flows.records import JOURNAL_BYTES_MAX, RECORDS_MAX, Kind, short_name
+from coord.workers.flows.records import (
+    JOURNAL_BYTES_MAX,
+    RECORDS_MAX,
+    Kind,
+    Record,
+    decode_record,
+    short_name,
+)
 from coord.workers.flows.store import FlowStore, FlowView
-from coord.workers.jobs.job import DAY_MS
+from coord.workers.flows.suspensions import suspended_groups
+from coord.workers.jobs.durable import RECORDS, FlowKeys, job_under
+from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.overview.text import span_text
+from coord.workers.steward.bulk_reads import read_keys
 
-JOBS_LOOKED_AT = 200
+JOBS_LOOKED_AT = 200  # named; the others are counted
+PAGE_RECORDS = 2_000
 REPLAYS_MANY = 1_000  # each passes all records, so their cost grows with the square
 
 
-async def find_flow_findings(store: JobStore) -> tuple[Finding, ...]:
-    """Return the findings about all suspended jobs of a space, and its first other durable ones."""
+async def find_flow_findings(
+    store: JobStore, queues: Iterable[str] | None = None
+) -> tuple[Finding, ...]:
+    """Return the findings about all durable jobs; `queues` are those with suspended ones."""
     flows, found = FlowStore(store.client, store.places, store.site.timer), list[Finding]()
-    for group in await flows.suspended():
+    for group in await suspended_groups(
+        store.site, await store.queues() if queues is None else queues
+    ):
         more = f", and so are {group.count - 1} more" if group.count > 1 else ""
         text = f"{group.name} is suspended{more}; see coord job show {group.sample}"
-        found.append(warning(f"job {group.sample}", text, group.cause))
-    ids = [job_id async for job_id in flows.ids(JOBS_LOOKED_AT + 1)]
+        # Only a note, since its queue has the warning.
+        found.append(Finding(Severity.NOTE, f"job {group.sample}", text, group.cause))
+    suspects = await _suspects(store)
+    ids = sorted(suspects, key=lambda each: not suspects[each])
     for job_id in ids[:JOBS_LOOKED_AT]:
         with suppress(UnknownJob):  # it has just ended
             found += flow_findings(await flows.view(job_id), store.site.timer.now_unix_ms())
-    if ids[JOBS_LOOKED_AT:]:
-        text = f"only the first {JOBS_LOOKED_AT} were looked at for long waits and large journals"
-        found.append(note("durable functions", text))
+    if rest := ids[JOBS_LOOKED_AT:]:
+        what = (
+            "have stopped, or have large journals" if suspects[rest[0]] else "wait without a limit"
+        )
+        finding = warning if suspects[rest[0]] else note
+        found.append(finding("durable functions", f"up to {len(rest)} more {what}"))
     return tuple(found)
+
+
+async def _suspects(store: JobStore) -> dict[JobId, bool]:
+    """Return the unfinished jobs that may have a finding, and whether that may be a warning."""
+    prefix, now_unix_ms = store.places.flows, store.site.timer.now_unix_ms()
+    found: dict[JobId, bool] = {}
+    last, records, size_bytes = None, 0, 0
+    async for page in Pages(store.client, prefix, limit=PAGE_RECORDS):
+        for kv in page.kvs:
+            if (job := job_under(prefix, kv.key)) is None:
+                continue
+            if job != last:
+                last, records, size_bytes = job, 0, 0
+            is_record = kv.key.startswith(RECORDS.encode(), len(prefix) + len(job) + 1)
+            record = decode_record(kv.value) if is_record else None
+            records, size_bytes = records + is_record, size_bytes + len(kv.value)
+            is_large = records > REPLAYS_MANY or _is_large(records, size_bytes)
+            if is_large or (record and _may_need_a_person(record)):
+                found[job] = True
+            elif record and _is_endless(record, now_unix_ms):
+                found.setdefault(job, False)
+    histories = await read_keys(store.client, [FlowKeys(store.places, it).history for it in found])
+    return {job: found[job] for job, kv in zip(found, histories, strict=True) if kv is None}
+
+
+def _may_need_a_person(record: Record) -> bool:
+    is_unindexed = record.kind is Kind.SUSPENSION and not record.cause
+    return is_unindexed or record.is_fatal or record.is_unreadable
+
+
+def _is_endless(record: Record, now_unix_ms: int) -> bool:
+    is_open = record.kind is Kind.SIGNAL and not (record.is_final or record.due_unix_ms)
+    return is_open and now_unix_ms - record.started_unix_ms > DAY_MS
+
+
+def _is_large(records: int, size_bytes: int) -> bool:
+    return records > RECORDS_MAX // 10 or size_bytes > JOURNAL_BYTES_MAX // 10
 
 
 def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
@@ -47,15 +105,14 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     for step, record in view.records.items():
         where = f"{short_name(step)} at {record.line}"
         waited_ms = now_unix_ms - record.started_unix_ms
-        is_endless = record.kind is Kind.SIGNAL and not (record.is_final or record.due_unix_ms)
         if record.is_fatal and record.kind is not Kind.ENDING and view.found.state is State.DEAD:
             yield warning(about, f"{name} has stopped at {where}; {see}", headline(record.error))
         elif record.is_unreadable:
             yield warning(about, f"{name} waits for a release that can read {where}; {see}")
-        elif is_endless and waited_ms > DAY_MS and view.found.state is State.LATER:
+        elif _is_endless(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"
             yield note(about, f"{name} {waited}: {where}")
-    is_large = len(view.records) > RECORDS_MAX // 10 or view.size_bytes > JOURNAL_BYTES_MAX // 10
+    is_large = _is_large(len(view.records), view.size_bytes)
     if is_large or (job is not None and min(job.snoozes, len(view.records)) > REPLAYS_MANY):
         size = f"{len(view.records)} records of {view.size_bytes >> 10} KiB"
         yield warning(about, f"{name} has {size}, which each replay reads: use flow.save")

@@ -10,6 +10,7 @@ from attrs import evolve
 
 from coord.diagnostics.members import AsksMembers, Member, read_member_list
 from coord.recipes.election import Election
+from coord.recipes.mirror import read_all
 from coord.recipes.progress import Progress
 from coord.workers.gates.released import read_access
 from coord.workers.jobs.error_groups import error_groups
@@ -20,7 +21,6 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.overview.unrun import find_unrunnable
 from coord.workers.overview.values import (
     PIPELINES_MAX,
-    PROGRESS_MAX,
     Overview,
 )
 from coord.workers.pipelines.run import Run
@@ -88,9 +88,8 @@ async def read_queues(store: JobStore) -> tuple[tuple[QueueView, ...], int]:
 
 async def _all_progress(store: JobStore) -> dict[str, Progress]:
     prefix = store.places.progress
-    reply = await store.client.get(prefix, prefix=True, limit=PROGRESS_MAX)
     found = {}
-    for kv in reply.kvs:
+    for kv in (await read_all(store.client, prefix, prefix=True))[0].values():
         try:
             found[kv.key.removeprefix(prefix).decode()] = _progress.decode(kv.value)
         except (msgspec.MsgspecError, UnicodeDecodeError):

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from coord.diagnostics.finding import Finding, error, warning
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.store import JobStore
@@ -16,7 +17,6 @@ from coord.workers.overview.text import span_text
 REPORT_S = 10.0
 LATE_MS = 60_000
 KEPT_MS = 7 * DAY_MS
-REPORTS_MAX = 1_000
 
 
 class RelayReport(msgspec.Struct, frozen=True):
@@ -49,7 +49,7 @@ async def write_report(store: JobStore, report: RelayReport) -> None:
 async def read_reports(store: JobStore) -> tuple[RelayReport, ...]:
     """Return the reports of a space, by name."""
     found = []
-    for kv in (await store.client.get(_prefix(store), prefix=True, limit=REPORTS_MAX)).kvs:
+    for kv in (await read_all(store.client, _prefix(store), prefix=True))[0].values():
         try:
             found.append(msgspec.json.decode(kv.value, type=RelayReport))
         except UNREADABLE:

@@ -18,6 +18,8 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     """Yield what is wrong with schedules and pipelines."""
     for each in health.schedules:
         yield from _schedule(each, now_unix_ms)
+    for name in health.unreadable:
+        yield error(f"schedule {name}", "cannot be read by this version, and never fires with it")
     for change in health.conflicts:
         yield warning(f"{change.kind} {change.name}", f"{conflict_text(change)}; see coord diff")
     for gate, why in health.gates:

@@ -1,7 +1,8 @@
 """Reads what has gone wrong with schedules and pipelines, for doctor, console and metrics."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
+from itertools import filterfalse, islice
 
 from attrs import frozen
 
@@ -9,7 +10,9 @@ from coord.errors import Misuse
 from coord.recipes.mirror import read_all
 from coord.workers.app.catalog import Catalog
 from coord.workers.errors import UnknownGate, UnknownPipeline
+from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
@@ -31,11 +34,11 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
+from coord.workers.schedules.store import Listed, ScheduleStore
 from coord.workers.steward.bulk_reads import read_keys
 
 STALLED_MS = DAY_MS  # without a stage that begins or ends
 PIPELINES_MAX = 200  # per read
-GATES_MAX = 50  # read of the shut ones
 
 
 @frozen
@@ -72,6 +75,9 @@ class RunHealth:
         stalled: living pipelines that have not advanced for STALLED_MS, and wait for no time.
         conflicts: schedules, gates and limits in which a change of the source has met an edit.
         gates: the names of gates that have failed or may never open, each with a reason.
+        unreadable: the names of schedules that cannot be read, and so never fire.
+        living: all living pipelines by id, oldest first.
+        shut: what each gate that is shut waits for.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -79,31 +85,47 @@ class RunHealth:
     stalled: tuple[tuple[str, Run], ...] = ()
     conflicts: tuple[Change, ...] = ()
     gates: tuple[tuple[str, str], ...] = ()
+    unreadable: tuple[str, ...] = ()
+    living: tuple[tuple[str, Run], ...] = ()
+    shut: tuple[GateExplanation, ...] = ()
 
 
-async def read_run_health(site: Site) -> RunHealth:
-    """Return the health of schedules and pipelines."""
+async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None) -> RunHealth:
+    """Return the health of schedules and pipelines; `schedules` are all, if the caller has them."""
     jobs = JobStore(site.client, site.places, site.timer)
-    conflicts = await ManifestStore(jobs, Catalog()).conflicts()
+    pipelines = PipelineStore(site.client, site.places, site.timer)
+    if schedules is None:
+        schedules = await ScheduleStore(site.client, site.places, site.timer).list()
+    living, shut = tuple([each async for each in _living(pipelines)]), await _shut_gates(site)
     return RunHealth(
-        await _schedules(site),
+        await _schedules(site, schedules),
         await _failed(site),
-        await _stalled(site),
-        conflicts,
-        await _stuck_gates(site),
+        await _stalled(pipelines, living),
+        await ManifestStore(jobs, Catalog()).conflicts(),
+        tuple((each.gate.name, why) for each in shut for why in _why_stuck(each)),
+        await _unreadable(site, schedules),
+        living,
+        shut,
     )
 
 
-async def _stuck_gates(site: Site) -> tuple[tuple[str, str], ...]:
-    gates, found = GateStore(site.client, site.places, site.timer), list[tuple[str, str]]()
+async def _shut_gates(site: Site) -> tuple[GateExplanation, ...]:
+    gates = GateStore(site.client, site.places, site.timer)
+
+    async def explain(name: str) -> GateExplanation | None:
+        with suppress(UnknownGate):  # deleted meanwhile
+            return await gates.explain(name)
+        return None
+
     with if_permitted():
-        for gate, state in [each for each in await gates.list() if not each[1].is_open][:GATES_MAX]:
-            if state.has_failed:
-                found += ((gate.name, f"it has failed: {why}") for why in state.by)
-                continue
-            with suppress(UnknownGate):  # deleted meanwhile
-                found += ((gate.name, why) for why in (await gates.explain(gate.name)).warnings)
-    return tuple(found)
+        names = [gate.name for gate, state in await gates.list() if not state.is_open]
+        return tuple(filter(None, await with_each(names, explain)))
+    return ()
+
+
+def _why_stuck(gate: GateExplanation) -> Iterable[str]:
+    failed = (f"it has failed: {why}" for why in gate.state.by)
+    return failed if gate.state.has_failed else gate.warnings
 
 
 def advanced_unix_ms(run: Run) -> int:
@@ -116,33 +138,33 @@ async def _by_name(site: Site, prefix: bytes) -> dict[str, bytes]:
     return {key.removeprefix(prefix).decode(errors="replace"): kv.value for key, kv in kvs.items()}
 
 
-async def _schedules(site: Site) -> tuple[ScheduleHealth, ...]:
+async def _schedules(site: Site, schedules: Sequence[Listed]) -> tuple[ScheduleHealth, ...]:
     places = ScheduleKeys(site.places)
-    stored = await _by_name(site, places.states)
-    states = {
-        name: state for name, value in stored.items() if (state := decode(value, ScheduleState))
-    }
     late = await _by_name(site, places.missed_deadlines)
     backfills = await _by_name(site, places.backfills)
 
-    def is_in_trouble(name: str) -> bool:
-        state = states[name]
-        return bool(state.skipped_in_a_row or state.missed) or name in late or name in backfills
+    def is_well(listed: Listed) -> bool:
+        name, state = listed.schedule.name, listed.state
+        return not (state.skipped or state.missed or name in late or name in backfills)
 
-    names = sorted(states, key=lambda name: (not is_in_trouble(name), name))
-    names = names[: max(SCHEDULES_MAX, sum(map(is_in_trouble, names)))]
-    specs = await read_keys(site.client, [places.spec(name) for name in names])
-    found = []
-    for name, spec in zip(names, specs, strict=True):
-        if spec is None or (schedule := decode_schedule(spec.value)) is None:
-            continue
+    async def health(listed: Listed) -> ScheduleHealth:
+        schedule, name = listed.schedule, listed.schedule.name
         backfill = decode(backfills[name], Backfill) if name in backfills else None
         missed = decode(late[name], MissedDeadline) if name in late else None
         is_overdue = missed is not None and await _is_overdue(site, schedule, missed)
-        found.append(
-            ScheduleHealth(schedule, states[name], backfill, missed, is_overdue, spec.mod_revision)
-        )
-    return tuple(found)
+        return ScheduleHealth(schedule, listed.state, backfill, missed, is_overdue, listed.revision)
+
+    troubled = list(filterfalse(is_well, schedules))
+    others = islice(filter(is_well, schedules), max(0, SCHEDULES_MAX - len(troubled)))
+    return tuple(await with_each([*troubled, *others], health))
+
+
+async def _unreadable(site: Site, schedules: Sequence[Listed]) -> tuple[str, ...]:
+    specs = ScheduleKeys(site.places).specs
+    if (await site.client.get(specs, prefix=True, count_only=True)).count == len(schedules):
+        return ()
+    stored = await _by_name(site, specs)
+    return tuple(name for name, value in stored.items() if decode_schedule(value) is None)
 
 
 async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) -> bool:
@@ -170,13 +192,11 @@ async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
     )
 
 
-async def _stalled(site: Site) -> tuple[tuple[str, Run], ...]:
-    pipelines, now_unix_ms = (
-        PipelineStore(site.client, site.places, site.timer),
-        site.timer.now_unix_ms(),
-    )
-    found = []
-    async for pipeline, run in _living(pipelines):
+async def _stalled(
+    pipelines: PipelineStore, living: Iterable[tuple[str, Run]]
+) -> tuple[tuple[str, Run], ...]:
+    now_unix_ms, found = pipelines.site.timer.now_unix_ms(), []
+    for pipeline, run in living:
         if now_unix_ms - advanced_unix_ms(run) > STALLED_MS:
             try:
                 spec = await pipelines.spec(pipeline)

@@ -1,6 +1,7 @@
 """Formats an overview: as tables for `coord top`, and for JSON. Pure functions."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any
 
 import attrs
@@ -9,15 +10,23 @@ from attrs import frozen
 
 from coord.diagnostics.members import Member, leader_text
 from coord.durations import span_text as span_text
-from coord.workers.jobs.error_groups import ErrorGroup
+from coord.workers.jobs.error_groups import KINDS_MAX, ErrorGroup
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.overview.values import Overview, Rates, soonest_schedules, worst_queues
+from coord.workers.overview.values import (
+    PROGRESS_MAX,
+    SCHEDULES_MAX,
+    Overview,
+    Rates,
+    soonest_schedules,
+    worst_queues,
+)
 from coord.workers.pipelines.run import STAGE_ENDED, Run, StageState
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 QUEUE_STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
 ERROR_CHARS = 40
+UNRUN_TOLD = 10
 ROWS_MAX = {"queues": 15, "errors": 6, "workers": 12, "running": 12, "pipelines": 6, "schedules": 6}
 
 
@@ -57,8 +66,10 @@ def head(overview: Overview) -> Iterator[tuple[str, bool]]:
         elif state.role == "learner":
             behind = f", {state.behind} log entries behind" if state.behind else ""
             yield f"{state.name} follows without a vote{behind}", False
-    for unrun in overview.unrun:
+    for unrun in overview.unrun[:UNRUN_TOLD]:
         yield f"{unrun.about}: {unrun.text}", True
+    if more := len(overview.unrun[UNRUN_TOLD:]):
+        yield f"no living worker can run the jobs of {more} more; see coord doctor", True
 
 
 def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:
@@ -139,9 +150,13 @@ def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
             for state in QUEUE_STATES
         },
         "workers": [msgspec.to_builtins(worker) for worker in overview.workers],
-        "unrun": [attrs.asdict(unrun) for unrun in overview.unrun],
-        "errors": msgspec.to_builtins(overview.errors),
-        "progress": {job: msgspec.to_builtins(each) for job, each in overview.progress.items()},
+        "unrun": [attrs.asdict(unrun) for unrun in overview.unrun[:SCHEDULES_MAX]],
+        "unrun_count": len(overview.unrun),
+        "errors": msgspec.to_builtins(overview.errors[:KINDS_MAX]),
+        "progress": {
+            job: msgspec.to_builtins(each)
+            for job, each in islice(overview.progress.items(), PROGRESS_MAX)
+        },
         "pipelines": [_pipeline_json(made, run) for made, run in overview.pipelines],
         "pipelines_count": overview.pipelines_count,
         "schedules": [

@@ -1,13 +1,14 @@
 """Finds jobs that no living worker can run, and schedules that will create such jobs."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
 
 from attrs import frozen
 
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
-from coord.workers.jobs.functions import wanted_by
-from coord.workers.jobs.lookup import range_replies
+from coord.recipes.parts.paging import read_each
+from coord.workers.jobs.functions import Wanted, wanted_by
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -53,12 +54,11 @@ async def find_unrunnable(
 ) -> tuple[Unrun, ...]:
     """Return the jobs that wait, or will wait, for a worker that can run them."""
     living = await knowing_workers(store.client, store.places, workers)
-    found = [
-        unrun
-        for queue in queues
-        if queue.counts[State.PARKED]
-        for unrun in await _left(store, queue.name, living)
-    ]
+    parked = [queue.name for queue in queues if queue.counts[State.PARKED]]
+    reads = [ops.get(store.places.queue(each).wanted, prefix=True, limit=1) for each in parked]
+    found: list[Unrun] = []
+    for queue, reply in zip(parked, await read_each(store.client, reads), strict=True):
+        found += await _left(store, queue, living) if reply.kvs else ()
     return (*found, *_scheduled(schedules, living))
 
 
@@ -68,7 +68,7 @@ async def _left(store: JobStore, queue: str, living: Sequence[WorkerFunctions]) 
     if not kinds:
         return []
     counting = [ops.get(at.left(each.kind), prefix=True, count_only=True) for each in kinds]
-    counts = range_replies(await store.client.txn(success=counting))
+    counts = await read_each(store.client, counting)
     return [
         Unrun(f"queue {queue}", wanted.name, wanted.why, answer.count)
         for wanted, answer in zip(kinds, counts, strict=True)
@@ -77,15 +77,17 @@ async def _left(store: JobStore, queue: str, living: Sequence[WorkerFunctions]) 
 
 
 def _scheduled(schedules: Iterable[Listed], living: Sequence[WorkerFunctions]) -> Iterator[Unrun]:
+    @cache  # most schedules are alike in this
+    def fault(queue: str, wanted: Wanted) -> str:
+        serving = [each for each in living if each.worker.runs(queue)]
+        is_unrun = serving and nobody_runs(serving, queue, wanted)
+        return serving[0].fault(queue, wanted) if is_unrun else ""
+
     for listed in schedules:
         schedule = listed.schedule
         for queue, job in () if schedule.paused else schedule.kinds_of_jobs:
-            serving = [each for each in living if each.worker.runs(queue)]
-            wanted = wanted_by(job)
-            if serving and nobody_runs(serving, queue, wanted):
-                yield Unrun(
-                    f"schedule {schedule.name}", wanted.name, serving[0].fault(queue, wanted)
-                )
+            if why := fault(queue, wanted_by(job)):
+                yield Unrun(f"schedule {schedule.name}", job.name, why)
 
 
 add_old_names(__name__)

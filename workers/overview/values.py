@@ -18,7 +18,7 @@ from coord.workers.pipelines.run import Run
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import WorkerEntry
 
-QUEUES_MAX = 200  # shown, as are SCHEDULES_MAX
+QUEUES_MAX = 200  # shown, as are the next three
 PROGRESS_MAX = 500
 PIPELINES_MAX = 50
 SCHEDULES_MAX = 500
@@ -36,14 +36,14 @@ class Overview:
         queues: all queues.
         queues_count: the number of all queues.
         workers: the living workers.
-        progress: progress reports of running jobs, by id; at most PROGRESS_MAX.
+        progress: progress reports of running jobs, by id.
         pipelines: the oldest PIPELINES_MAX living pipelines.
         pipelines_count: number of keys of living pipelines, which is about their number.
         schedules: all schedules.
         schedules_count: the number of all schedules.
         listed: the members as known to the leader; empty if it does not answer.
         unrun: jobs that no living worker can run.
-        errors: dead and retrying jobs by their kind of error, the largest group first.
+        errors: dead and retrying jobs by their kind of error; see `error_groups`.
     """
 
     unix_ms: int
@@ -110,7 +110,7 @@ def worst_queues(queues: Iterable[QueueView]) -> list[QueueView]:
 
     def weight(queue: QueueView) -> tuple[bool, bool, int]:
         open_jobs = sum(count for state, count in queue.counts.items() if state is not State.DONE)
-        return queue.counts[State.DEAD] > 0, bool(queue.shut), open_jobs
+        return queue.counts[State.DEAD] + queue.suspended > 0, bool(queue.shut), open_jobs
 
     return sorted(nlargest(QUEUES_MAX, queues, key=weight), key=attrgetter("name"))
 

@@ -21,9 +21,9 @@ from coord.protocol.model import KeyValue
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.activity import ActivityLog, is_person
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
@@ -151,10 +151,10 @@ class Reconciler:
         return {key.removeprefix(prefix).decode(): each for key, each in found if each}
 
     async def conflicts(self, kind: Kind[T]) -> list[Change]:
-        """Return the first definitions of a kind that are in conflict with their sources."""
+        """Return the definitions of a kind that are in conflict with their sources."""
         prefix, found = record_key(self.places, kind.name), []
-        read = ops.get(prefix, prefix=True, limit=CONFLICTS_MAX, value_prefix=WITH_CONFLICTS)
-        for kv in range_replies(await self.client.txn(success=[read]))[0].kvs:
+        pages = Pages(self.client, prefix, limit=CONFLICTS_MAX, value_prefix=WITH_CONFLICTS)
+        for kv in [kv async for page in pages for kv in page.kvs]:
             name = kv.key.removeprefix(prefix).decode(errors="replace")
             if (record := decode_record(kv.value)) and record.conflicts:
                 stored = only(await self.client.get(kind.key(name)))

@@ -7,8 +7,9 @@ from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import READS_MAX, read_each
 
-KEYS_MAX = 500  # per read
+KEYS_MAX = READS_MAX  # per read
 NEIGHBOURS_MIN = 8
 
 
@@ -17,10 +18,7 @@ async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | 
 
     If there are more than `KEYS_MAX` keys, or very large ones, their revisions may differ.
     """
-    found: list[KeyValue | None] = []
-    for first in range(0, len(keys), KEYS_MAX):
-        found += await _read(client, keys[first : first + KEYS_MAX])
-    return found
+    return list(map(only, await read_each(client, [ops.get(key) for key in keys])))
 
 
 async def read_neighbours(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
@@ -40,14 +38,3 @@ async def read_neighbours(client: KeyStore, keys: Sequence[bytes]) -> list[KeyVa
         beyond = [key for key in keys if key > reply.kvs[-1].key]
         found.update(zip(beyond, await read_keys(client, beyond), strict=True))
     return [found.get(key) for key in keys]
-
-
-async def _read(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
-    try:
-        reply = await client.txn(success=[ops.get(key) for key in keys])
-    except CoordError as error:
-        if error.code is not ErrorCode.REPLY_TOO_LARGE or len(keys) == 1:
-            raise
-        half = len(keys) // 2
-        return [*await _read(client, keys[:half]), *await _read(client, keys[half:])]
-    return list(map(only, reply.replies))

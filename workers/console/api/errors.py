@@ -11,7 +11,7 @@ from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, Operation, operation
 from coord.workers.flows.suspensions import suspended_groups
 from coord.workers.jobs.encoded import described
-from coord.workers.jobs.error_groups import checked_groups, counts_between, jobs_of
+from coord.workers.jobs.error_groups import KINDS_MAX, checked_groups, counts_between, jobs_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
 from coord.workers.jobs.states import State
@@ -35,15 +35,21 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @operation(
     "GET /errors",
     released=True,
-    answer={"groups": list[JsonObject], "times": list[int], "suspended": list[JsonObject]},
+    answer={
+        "groups": list[JsonObject],
+        "more": int,
+        "times": list[int],
+        "suspended": list[JsonObject],
+    },
 )
 async def list_errors(
     request: Request, queue: tuple[str, ...] = (), name: str | None = None
 ) -> dict[str, Any]:
-    """Return the groups, largest first; each has the number of its jobs between all `times`."""
+    """Return the 200 largest groups; each has the number of its jobs between all `times`."""
     jobs = console_of(request).jobs
     queues = queue or await jobs.queues()
     groups = [each for each in await checked_groups(jobs.site, queues) if name in (None, each.name)]
+    count, groups = len(groups), groups[:KINDS_MAX]
     end = (jobs.site.timer.now_unix_ms() // _MINUTE_MS + 1) * _MINUTE_MS
     first = min((each.first_unix_ms for each in groups if each.first_unix_ms), default=end)
     step_ms = max(1, -((first - end) // (BARS * _MINUTE_MS))) * _MINUTE_MS
@@ -53,7 +59,12 @@ async def list_errors(
         for each in groups
     ]
     suspended = [e for e in await suspended_groups(jobs.site, queues) if name in (None, e.name)]
-    return {"groups": shown, "times": list(times), "suspended": msgspec.to_builtins(suspended)}
+    return {
+        "groups": shown,
+        "more": count - len(shown),
+        "times": list(times),
+        "suspended": msgspec.to_builtins(suspended),
+    }
 
 
 @operation("GET /jobs/{id}/cause", released=True, answer={"cause": str})

@@ -8,6 +8,7 @@ from starlette.requests import Request
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
+from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern, queues_with_jobs
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
@@ -140,8 +141,9 @@ async def demand(request: Request, queue: tuple[str, ...] = ()) -> dict[str, Any
     """Return how many jobs of some queues need a worker now, for autoscalers."""
     jobs = console_of(request).jobs
     given = [check_queue_or_pattern(each) for each in queue]
-    names = await queues_with_jobs(jobs.client, jobs.places, given or ["*"])
-    views = [await jobs.view(name) for name in names]
+    views = await with_each(
+        await queues_with_jobs(jobs.client, jobs.places, given or ["*"]), jobs.view
+    )
     ready = sum([await count_startable(jobs, view) for view in views])
     running = sum(view.counts[State.HELD] for view in views)
     return {"jobs": ready + running, "ready": ready, "running": running}
