@@ -12,11 +12,13 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from urllib.request import urlopen
 
 import click
 import msgspec
+import psutil
 
 from benchmarks.coord_cluster import CoordCluster
 from coord import aio
@@ -86,13 +88,16 @@ async def fill(store: JobStore, queues: int, schedules: int, jobs: int, limits: 
     await store.client.put(at.workers + b"busy", msgspec.json.encode(worker))
     await store.client.put(at.functions_of(known.hash, "busy"), encode_functions(known))
     names = (f"tenant.{number % queues}" for number in range(jobs))
-    await store.enqueue_many(NewJob(it, Job("f", limits=(it,) if limits else ())) for it in names)
+    new = partial(Job, "f", created_unix_ms=store.site.timer.now_unix_ms())
+    await store.enqueue_many(NewJob(it, new(limits=(it,) if limits else ())) for it in names)
     job, month = Job("f", {"title": "Half price today"}), (time.gmtime().tm_mon + 5) % 12 + 1
     rules = (
         Cron(f"{n % 60} {n // 60 % 24} 1 {month} *", "Asia/Shanghai") for n in range(schedules)
     )
     pushes = [Schedule(f"push-{n}", job, rule) for n, rule in enumerate(rules)]
-    await with_each(pushes, ScheduleStore(store.client, at, store.site.timer).set)
+    planner = ScheduleStore(store.client, at, store.site.timer)
+    await with_each(pushes, planner.set)
+    await with_each(sorted(each.name for each in pushes)[:100], planner.run)  # the first page
 
 
 async def plant(store: JobStore) -> None:
@@ -171,15 +176,23 @@ def _console(endpoints: str, port: int) -> Iterator[Callable[[str], bytes]]:
             process.terminate()
 
 
-def measure(endpoints: str, port: int) -> dict[str, float]:
-    """Return the shortest of three times of each report in seconds, and the size of the list."""
-    figures: dict[str, float] = {}
+def _processor_s() -> float:
+    """Return the processor time of this process and all below it, also of those that have ended."""
+    own = psutil.Process()
+    return float(sum(sum(each.cpu_times()[:4]) for each in (own, *own.children(recursive=True))))
+
+
+def measure(endpoints: str, port: int) -> dict[str, dict[str, float]]:
+    """Return the shortest of three times of each report, and the size of the list."""
+    figures: dict[str, dict[str, float]] = {}
 
     @contextmanager
     def timed(name: str) -> Iterator[None]:
-        began_s = time.perf_counter()
+        used_s, began_s = _processor_s(), time.perf_counter()
         yield
-        figures[name] = min(figures.get(name, float("inf")), time.perf_counter() - began_s)
+        taken = {"s": time.perf_counter() - began_s, "s of processor": _processor_s() - used_s}
+        before = figures.get(name, taken)
+        figures[name] = {unit: min(each, before[unit]) for unit, each in taken.items()}
 
     def check(report: str, missed: Iterable[str]) -> None:
         assert not missed, f"{report} misses {sorted(missed)}"
@@ -202,7 +215,8 @@ def measure(endpoints: str, port: int) -> dict[str, float]:
         with _console(endpoints, port) as get:
             get("queues/default")  # it is connected
             with timed("list of schedules"):
-                figures["list in kB"] = len(get("schedules?limit=100")) / 1000
+                page = get("schedules?limit=100")
+            figures["list of schedules"]["kB"] = len(page) / 1000
             with timed("search in them"):
                 assert json.loads(get("schedules?search=zz-late"))["count"] == 1
             with timed("overview"):
@@ -234,7 +248,10 @@ def main(queues: int, schedules: int, jobs: int, limits: bool, base_port: int, f
             figures = measure(cluster.endpoints, base_port + 9)
         finally:
             cluster.stop()
-    lines = (f"{name:18}{it:7.2f}{'' if 'kB' in name else ' s'}" for name, it in figures.items())
+    lines = (
+        f"{name:18}" + "".join(f"{each:8.2f} {unit}" for unit, each in taken.items())
+        for name, taken in figures.items()
+    )
     click.echo(json.dumps(figures) if form == "json" else "\n".join(lines))
 
 

@@ -142,7 +142,7 @@ RUNS = (
         judges_speed=True,
     ),
     Run("job_cpu --rounds 1", "client # us .* member # us .* children # us .* all # us"),
-    Run("reports --queues 3 --schedules 3 --jobs 9 --base-port PORT", "metrics # s doctor # s"),
+    Run("reports --queues 3 --schedules 3 --jobs 9 --base-port PORT", "search in them # s"),
     Run("job_results --jobs 10 --base-port PORT", "results /s 10 # # #"),
     Run("limits --base-port PORT cost --jobs 10", "(# jobs/s, # us .*){3}"),
     Run(

@@ -37,7 +37,7 @@ TITLE_CHARS_MAX = 200
 DESCRIPTION_CHARS_MAX = 2_000
 JOB_BYTES_MAX = 32 * 1024  # several are enqueued in one transaction; store larger data elsewhere
 KEEP_RUNS_MAX = 10_000
-REMEMBERED = 16_384
+REMEMBERED = 65_536  # reports go through all schedules in turn, so fewer than all would not help
 
 _OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
 _MACHINE_ZONE = Path("/etc/localtime")
@@ -62,6 +62,10 @@ def check_schedule(schedule: Schedule) -> None:
         )
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     check_types("schedule", schedule)
+    _check_values(schedule)
+
+
+def _check_values(schedule: Schedule) -> None:
     check_name("schedule", schedule.name)
     check_name("queue", schedule.queue)
     rank(schedule.priority)
@@ -77,7 +81,8 @@ def check_schedule(schedule: Schedule) -> None:
         raise error_from(
             ErrorCode.INVALID_OPTION, "a title is one line; give the rest as description"
         )
-    plain_params(schedule.params)
+    if schedule.params:
+        plain_params(schedule.params)
     for kind, text in schedule.deadlines.items():
         parse_relative(kind, text)
     for field in ("note", "edited_by"):
@@ -117,7 +122,7 @@ def decode_schedule(value: bytes) -> Schedule | None:
     if schedule is None:
         return None
     try:
-        check_schedule(schedule)
+        _check_values(schedule)  # decoding has checked the types
     except CoordError:
         return None
     return schedule

@@ -6,6 +6,7 @@ lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove`
 `undo` may go back one more version, and `run` without an idempotency key may start a second run.
 """
 
+import asyncio
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import datetime
@@ -64,6 +65,8 @@ from coord.workers.schedules.settings import checked_settings, with_entries, wit
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
 from coord.workers.schedules.times import dues, next_due, parse_time
 from coord.workers.steward.bulk_reads import read_keys
+
+LISTED_IN_A_TURN = 200
 
 
 @frozen
@@ -680,7 +683,9 @@ class ScheduleStore:
         specs, _ = await read_all(self._desk.client, at.specs, prefix=True)
         states, _ = await read_all(self._desk.client, at.states, prefix=True)
         listed = []
-        for key in sorted(specs):
+        for number, key in enumerate(sorted(specs), 1):
+            if not number % LISTED_IN_A_TURN:
+                await asyncio.sleep(0)  # a worker that is scraped must go on with its jobs
             schedule = decode_schedule(specs[key].value)
             if schedule is not None:
                 kept = states.get(at.state(schedule.name))
@@ -838,7 +843,9 @@ class ScheduleStore:
     def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
         state = state or ScheduleState(settled_unix_ms=self._desk.timer.now_unix_ms())
         now, rule = self.timer.now_unix_ms(), schedule.rule
-        held = gaps.paused_until(rule, now), tuple(gaps.skipped_dues(rule, now))
+        held: tuple[int | None, tuple[int, ...]] = None, ()
+        if rule.calendar is not None:
+            held = gaps.paused_until(rule, now), tuple(gaps.skipped_dues(rule, now))
         return Listed(
             schedule, revision, with_old_fields(state), wake_unix_ms(schedule, state), *held
         )

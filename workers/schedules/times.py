@@ -154,7 +154,7 @@ def _next_on_any_day(rule: Rule, after_unix_ms: int) -> int | None:
             steps = (after_unix_ms - anchor_unix_ms) // rule.interval_ms + 1
             return anchor_unix_ms + max(0, steps) * rule.interval_ms
         case Cron():
-            due_s = _next_shown(rule.line, rule.zone, after_unix_ms // 1000)
+            due_s = _next_second(rule.line, rule.zone, after_unix_ms // 1000)
             return None if due_s is None else due_s * 1000
 
 
@@ -243,6 +243,7 @@ def _unwrapped(part: str, field: str, lowest: int, highest: int) -> str:
     return ",".join(map(str, values[:: int(found[3] or 1)]))
 
 
+@lru_cache(maxsize=REMEMBERED)
 def _wrong(line: str) -> str:
     if line.startswith("@"):
         return "" if line in _NAMED else "no such name"
@@ -253,6 +254,22 @@ def _wrong(line: str) -> str:
     except (AssertionError, ValueError, TypeError):  # raised for unexpected input
         return "not understood"
     return ""
+
+
+def _next_second(line: str, zone: str, after_s: int) -> int | None:
+    """Like `_next_shown`; schedules that share a line mostly ask between the same two due times."""
+    last = _last_gap(line, zone)
+    if after_s in (gap := last[0]):
+        return gap.stop
+    if (due_s := _next_shown(line, zone, after_s)) is not None:
+        last[0] = range(after_s, due_s)
+    return due_s
+
+
+@lru_cache(maxsize=REMEMBERED)
+def _last_gap(line: str, zone: str) -> list[range]:
+    """Return the place for some seconds after each of which the next due time is their end."""
+    return [range(0)]
 
 
 @lru_cache(maxsize=REMEMBERED)
