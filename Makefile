@@ -142,7 +142,7 @@ test-keyboard: bytecode ## do every action of the console by keyboard alone; nee
 	KEYBOARD=1 $(PYTEST) --timeout 300 $(addprefix tests/workers/console/test_,every_action.py on_call.py pages.py runs.py schedules_and_runs.py understanding.py users.py)
 
 test-openapi: bytecode build/schemathesis/bin/st ## check the HTTP API against its description with Schemathesis, which gets OPTIONS
-	$(BIN)/python -m tests.workers.console.v1.conformance build/schemathesis/bin/st $(OPTIONS)
+	$(BIN)/python -m tests.workers.console.api.conformance build/schemathesis/bin/st $(OPTIONS)
 
 test-web: full-environment ## test only the web integrations, with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
 	$(FULL_PYTEST) --timeout 900 tests/web

@@ -5,6 +5,7 @@ Each kind of trouble is planted behind all other names, and a report that misses
 
 import asyncio
 import json
+import re
 import subprocess
 import sys
 import tempfile
@@ -151,7 +152,13 @@ async def plant(store: JobStore) -> None:
 async def scrape(store: JobStore) -> str:
     """Return the metrics of all jobs, as the steward counts and prints them."""
     numbers = await count_jobs(store)
-    return metrics_page(lambda: read_metrics(OF_ALL_JOBS, numbers))({}).body.decode()
+    body = metrics_page(lambda: read_metrics(OF_ALL_JOBS, numbers))({}).body
+    return body if isinstance(body, str) else body.decode()
+
+
+def subject_of(about: str) -> str:
+    """Return the subject of a finding as in TROUBLES, where a queue stands for its jobs."""
+    return re.sub(r"^job ", "queue ", about.partition(":")[0])
 
 
 def missed_by_metrics(text: str) -> set[str]:
@@ -209,7 +216,7 @@ def measure(endpoints: str, port: int) -> dict[str, dict[str, float]]:
             command = [*COMMAND, "doctor", "--endpoints", endpoints]
             said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
         serious = [line for line in said.splitlines() if not line.startswith("note")]
-        check("doctor", TROUBLES.keys() - {line[9:].partition(":")[0] for line in serious})
+        check("doctor", TROUBLES.keys() - {subject_of(line[9:]) for line in serious})
         decode_schedule.cache_clear()
         asyncio.run(scrapes())
         with _console(endpoints, port) as get:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from coord.diagnostics.finding import Finding, Severity, note, warning
+from coord.diagnostics.finding import Finding, note, warning
 from coord.recipes.parts.paging import Pages
 from coord.workers.errors import UnknownJob
 from coord.workers.flows.records import (
@@ -39,8 +39,7 @@ async def find_flow_findings(
     ):
         more = f", and so are {group.count - 1} more" if group.count > 1 else ""
         text = f"{group.name} is suspended{more}; see coord job show {group.sample}"
-        # Only a note, since its queue has the warning.
-        found.append(Finding(Severity.NOTE, f"job {group.sample}", text, group.cause))
+        found.append(warning(f"job {group.sample}", text, group.cause))
     suspects = await _suspects(store)
     ids = sorted(suspects, key=lambda each: not suspects[each])
     for job_id in ids[:JOBS_LOOKED_AT]:

@@ -4,7 +4,7 @@ import pytest
 
 from coord.workers import Cron, Job, Schedule, ScheduleStore
 from tests.workers.console.served import IN_BROWSER, serving
-from tests.workers.console.v1.service import APP, app
+from tests.workers.console.api.service import APP, app
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
 

@@ -6,7 +6,7 @@ import pytest
 from attrs import evolve
 from msgspec.structs import replace
 
-from benchmarks.reports import TROUBLES, fill, missed_by_metrics, plant, scrape
+from benchmarks.reports import TROUBLES, fill, missed_by_metrics, plant, scrape, subject_of
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Every, Gate, Limit, Pipeline, Schedule, Signal, Stage
 from coord.workers.flows.records import Kind, Record, Status, encode_record
@@ -114,7 +114,7 @@ async def test_each_kind_of_trouble_under_the_last_name_is_in_every_report(are_o
     await plant(store)
     expected = TROUBLES.keys() - ([] if are_others_well else ["queue zz-unserved"])
     found = findings(await find_facts(store))
-    serious = {each.about for each in found if each.severity is not Severity.NOTE}
+    serious = {subject_of(each.about) for each in found if each.severity is not Severity.NOTE}
     assert {each for each in serious if "abandoned" not in each} == {*TROUBLES, "steward"}
     assert missed_by_metrics(await scrape(store)) == set()
     needs = await needs_of(store)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import httpx
 
-from tests.workers.console.v1.service import console, running
+from tests.workers.console.api.service import console, running
 
 
 def main(program: str, *options: str) -> int:

@@ -23,7 +23,7 @@ from coord.workers.jobs.options import OPTIONS
 from coord.workers.jobs.quota_guard import QuotaGuard
 from tests.workers.console.conftest import browse, reaching
 from tests.workers.console.test_proxy import DOCS, nginx
-from tests.workers.console.v1.service import SPACE, app, console, running
+from tests.workers.console.api.service import SPACE, app, console, running
 
 pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).parents[4] / "examples/typescript"
