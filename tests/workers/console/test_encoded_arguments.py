@@ -3,8 +3,8 @@
 import pytest
 
 from coord.workers import Cron, Job, Schedule, ScheduleStore
-from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.api.service import APP, app
+from tests.workers.console.served import IN_BROWSER, serving
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
 

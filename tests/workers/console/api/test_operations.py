@@ -21,9 +21,9 @@ from coord.workers import Quota, QuotaStore
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.options import OPTIONS
 from coord.workers.jobs.quota_guard import QuotaGuard
+from tests.workers.console.api.service import SPACE, app, console, running
 from tests.workers.console.conftest import browse, reaching
 from tests.workers.console.test_proxy import DOCS, nginx
-from tests.workers.console.api.service import SPACE, app, console, running
 
 pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).parents[4] / "examples/typescript"
