@@ -16,7 +16,7 @@ from itertools import count
 
 from attrs import Factory, define
 
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, ProtocolError, error_from
 from coord.protocol import limits
 from coord.protocol.codec import Codec
 from coord.protocol.requests import FoldersReply, ForEach, Put, Range, Txn, TxnOp, WriteOp
@@ -26,6 +26,7 @@ from coord.store.spans import prefix_end
 
 FOLDERS_MAX = 64  # in one claim
 NAMES_MAX = 1_000_000  # in the sources of all groups: about 400 MB at worst
+_FOLDER_BYTES_MAX = limits.KEY_BYTES_MAX // 2  # so that every key in a claim can be decoded
 
 _sources: Codec[Sources] = Codec(Sources)
 
@@ -104,10 +105,12 @@ class ClaimWaits:
         """Let a claim wait; one that replaces another keeps its place in line.
 
         Raises:
-            ProtocolError: the encoded sources are malformed.
+            ProtocolError: the encoded sources are malformed, or the target is not apart from them.
             Unavailable: the sources of all claims would have more than NAMES_MAX names.
         """
         group = self._groups.get(sources) or self._add_group(sources)
+        if not target.endswith(b"/") or target.startswith(group.sources.source):
+            raise ProtocolError("the target must be another subfolder", ErrorCode.MALFORMED)
         group.is_used = True
         wait = self._waits.get(claimer)
         if wait is not None and wait.group is group:
@@ -276,6 +279,8 @@ class ClaimWaits:
 
     def _serving(self, folder: bytes) -> dict[_Group, int]:
         """Return the groups that serve a folder, each with its rank there."""
+        if len(folder) > _FOLDER_BYTES_MAX:
+            return {}
         root_bytes = folder.rfind(b"/", 0, -1) + 1
         starts = [
             folder[:each] for each in self._pattern_lengths if root_bytes <= each < len(folder)

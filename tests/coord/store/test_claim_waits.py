@@ -11,6 +11,7 @@ from coord.errors import ProtocolError, Unavailable
 from coord.protocol import limits
 from coord.protocol.requests import Compact, LeaseGrant, LeaseRevoke, Txn
 from coord.protocol.waiting_claims import Demand, Sources, taken_by
+from coord.store.checks import check_write
 from coord.store.claim_waits import ClaimWaits
 from coord.testing.local import LocalCluster
 
@@ -252,6 +253,23 @@ def test_sources_are_bounded_and_forgotten_when_unused(world, monkeypatch):
 def test_malformed_sources_are_refused(world, fields):
     with pytest.raises(ProtocolError):
         world.waits.add(1, msgspec.msgpack.encode(fields), 1, b"held/", Demand(1))
+
+
+@pytest.mark.parametrize("target", [b"", b"ready", b"ready/", b"ready/held/"])
+def test_a_target_that_overlaps_the_source_is_refused(world, target):
+    with pytest.raises(ProtocolError):
+        world.waits.add(1, sources("a/"), 1, target, Demand(1))
+
+
+@pytest.mark.parametrize("length", [2045, 2046, 4080])
+def test_no_claim_has_a_key_that_other_members_cannot_decode(world, length):
+    longest = Sources(b"q/", ((b"t",),), b"ready/", b"s" * 1023 + b"/", b"n" * 1024)
+    world.waits.add(1, msgspec.msgpack.encode(longest), 1, b"h" * 1023 + b"/", Demand(1))
+    world.cluster.write(ops.put(f"q/{'t' * length}/ready/1"))
+    planned = world.plan()
+    assert len(planned) == (length == 2045)
+    for _, txn in planned:
+        assert check_write(txn) is None
 
 
 @pytest.mark.parametrize("seed", range(20))

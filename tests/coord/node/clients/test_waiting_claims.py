@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from coord.client import ops
+from coord.client.auth import permission
 from coord.errors import ErrorCode
 from coord.protocol import limits
 from coord.protocol.frames import (
@@ -18,6 +19,7 @@ from coord.protocol.frames import (
 from coord.protocol.requests import LeaseGrant, OpenWriter, Txn
 from coord.protocol.waiting_claims import Demand, Sources, taken_by
 from coord.simulation.cluster.harness.lone_node import LoneNode
+from tests.coord.node.clients.test_guard import GuardedNode
 
 SOURCES = msgspec.msgpack.encode(Sources(b"q/", ((b"t",),), b"ready/", b"shut/", b"notes/"))
 
@@ -113,6 +115,35 @@ def test_claims_are_bounded_and_checked():
     assert (type(malformed), malformed.code) == (WriteRejected, ErrorCode.MALFORMED)
     assert first.ask() == second.ask() == []
     assert third.ask()[0].code == ErrorCode.TOO_MANY_REQUESTS
+
+
+def ann_with(access):
+    node = GuardedNode(
+        permission(access, "q/", prefix=True), permission("read", "notes/", prefix=True)
+    )
+    node.log_in_from(b"route 500", "ann")
+    return node, Claimer(node)
+
+
+def test_a_claim_is_judged_like_any_write_of_its_user():
+    node, claimer = ann_with("read")
+    claimer.ask()
+    node.write(ops.put("q/t1/ready/a"))
+    assert [frame.replies[0].code for frame in claimer.heard()] == [ErrorCode.PERMISSION_DENIED]
+    node, claimer = ann_with("readwrite")
+    node.write(ops.put("q/t1/ready/a"))
+    assert keys(claimer.ask()) == [b"q/t1/held/500/a"]
+
+
+def test_who_may_no_longer_read_the_sources_learns_nothing_of_them():
+    node, claimer = ann_with("readwrite")
+    assert claimer.ask() == []
+    node.ann()
+    claimer.heard()
+    node.write(ops.put("q/t-secret/ready/a"))
+    assert claimer.heard() == []
+    [refusal] = claimer.ask()
+    assert (refusal.code, "secret" in refusal.detail) == (ErrorCode.PERMISSION_DENIED, False)
 
 
 @pytest.mark.parametrize("is_live", [True, False])
