@@ -160,27 +160,27 @@ def _pause_text(queue: QueueView) -> str:
 def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
     if kind == "pipeline" and name in dict(runs.failed):
         question = f"Continue {dict(runs.failed)[name].title}? Its failed jobs run again."
-        yield Offer("Retry the pipeline", f"/api/pipelines/{name}/retry", question=question)
+        yield Offer("Retry the pipeline", f"/api/v1/pipelines/{name}/retry", question=question)
     if kind != "schedule" or any((each.kind, each.name) == (kind, name) for each in runs.conflicts):
         return
     health = next((each for each in runs.schedules if each.schedule.name == name), None)
     if health and health.backfill and health.backfill.paused:
         period = {"period": (health.backfill.after_unix_ms, health.backfill.until_unix_ms)}
-        path = f"/api/schedules/{name}/backfill/resume"
+        path = f"/api/v1/schedules/{name}/backfill/resume"
         yield Offer("Resume the backfill", path, period, f"Resume the backfill of {name}?")
     elif not (health and (health.skipping or health.is_overdue)):  # a new run would not help
         shown = {"revision": health.revision} if health else {}
-        yield Offer("Run now", f"/api/schedules/{name}/run", shown, f"Run schedule {name} now?")
+        yield Offer("Run now", f"/api/v1/schedules/{name}/run", shown, f"Run schedule {name} now?")
 
 
 def _queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
     if "pause" in queue.shut:
         question = f"Resume queue {queue.name}? Its waiting jobs then start."
-        yield Offer("Resume", f"/api/queues/{queue.name}/resume", question=question)
+        yield Offer("Resume", f"/api/v1/queues/{queue.name}/resume", question=question)
     if dead := queue.counts[State.DEAD]:
         match = {"queue": [queue.name], "state": [State.DEAD.value], "until_revision": revision}
         question = f"Retry {dead} dead {'jobs' if dead > 1 else 'job'} of {queue.name}?"
-        yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match}, question)
+        yield Offer(f"Retry {dead} dead", "/api/v1/bulk/jobs/retry", {"match": match}, question)
 
 
 def _gates(runs: RunHealth) -> Iterator[Need]:
@@ -188,6 +188,7 @@ def _gates(runs: RunHealth) -> Iterator[Need]:
         if found.signals:
             gate, since = found.gate, found.state.since_unix_ms
             behind = f"; {_jobs(found.ready)} behind it" if gate.queue else ""
+            path, subject = f"/api/v1/gates/{gate.name}/signal", f"gate {gate.name}"
             yield Need(
                 "waits",
                 "gate",
@@ -195,10 +196,8 @@ def _gates(runs: RunHealth) -> Iterator[Need]:
                 (f"waits for somebody to approve {' and '.join(found.signals)}{behind}",),
                 (gate.note,) if gate.note else (),
                 tuple(
-                    _signal(
-                        f"/api/gates/{gate.name}", signal, f"gate {gate.name}", since_unix_ms=since
-                    )
-                    for signal in found.signals
+                    _approval(path, each, subject, {"signal": each, "since_unix_ms": since})
+                    for each in found.signals
                 ),
             )
 
@@ -213,8 +212,8 @@ async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
         except Refused:
             return None  # it was removed in the meantime
         signals = dict.fromkeys(name for stage in found.stages for name in stage.signals)
-        path, texts = f"/api/pipelines/{pipeline_id}", (f"waits: {found.waits_for}",)
-        offers = tuple(_signal(path, signal, run.title) for signal in signals)
+        path, texts = f"/api/v1/pipelines/{pipeline_id}/signals", (f"waits: {found.waits_for}",)
+        offers = tuple(_approval(path, each, run.title, {"name": each}) for each in signals)
         return (
             Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title) if offers else None
         )
@@ -229,10 +228,5 @@ def _jobs(ready: int) -> str:
     return f"{ready} jobs are ready" if ready != 1 else "1 job is ready"
 
 
-def _signal(path: str, signal: str, subject: str, **shown: int) -> Offer:
-    return Offer(
-        f"Approve {signal}",
-        f"{path}/signal",
-        {"signal": signal, **shown},
-        f"Approve {signal} for {subject}?",
-    )
+def _approval(path: str, signal: str, subject: str, body: dict[str, Any]) -> Offer:
+    return Offer(f"Approve {signal}", path, body, f"Approve {signal} for {subject}?")

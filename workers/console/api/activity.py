@@ -72,7 +72,7 @@ async def marks_since(console: Console, unix_ms: int, queue: str = "") -> list[d
 
 
 async def _undo(console: Console, record: Activity) -> Offer | None:
-    path = f"/api/{record.kind}s/{record.names[0]}"
+    path = f"/api/v1/{record.kind}s/{record.names[0]}"
     subject = f"{record.kind} {record.names[0]}"
     if (record.kind, record.action) == ("gate", "signal"):
         signal = record.detail.partition("; ")[0]

@@ -1,21 +1,23 @@
-"""`/api/live` and the last output of a job: what pages ask for again and again."""
+"""Changes, and the last output of a job: what pages ask for again and again."""
 
 from collections.abc import AsyncGenerator
 
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
+from coord.workers.console.api.job_results import Id
 from coord.workers.console.console import console_of
 from coord.workers.console.live_feed import Notification
-from coord.workers.console.responses import event_stream, get, server_event
+from coord.workers.console.operation import operation
+from coord.workers.console.responses import event_stream, server_event
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.logs import log_so_far
 
 
-async def follow(request: Request) -> Response:
+@operation("GET /live", released=True, name="follow_news", events={"news": Notification})
+async def follow(request: Request, topic: str = "all") -> Response:
     """Send an event at once and after each change of a topic."""
-    notifications = console_of(request).feed.listen(request.query_params.get("topic", "all"))
+    notifications = console_of(request).feed.listen(topic)
     first = await anext(notifications)
 
     async def events() -> AsyncGenerator[bytes, None]:
@@ -29,19 +31,14 @@ async def follow(request: Request) -> Response:
     return event_stream(events())
 
 
-async def last_news(request: Request) -> Notification:
-    """Return the last event of `follow`, without waiting for another."""
-    return await console_of(request).feed.last(request.query_params.get("topic", "all"))
+@operation("GET /live/last", released=True)
+async def last_news(request: Request, topic: str = "all") -> Notification:
+    """Return the last event of `/live`, without waiting for another."""
+    return await console_of(request).feed.last(topic)
 
 
-async def last_output(request: Request) -> dict[str, str | None]:
+@operation("GET /jobs/{id}/log/last", released=True, answer={"text": str | None})
+async def last_output(request: Request, id: Id) -> dict[str, str | None]:
     """Return the end of a running job's log; None if no worker sends it."""
-    piece = await log_so_far(console_of(request).jobs, JobId.parse(request.path_params["id"]))
+    piece = await log_so_far(console_of(request).jobs, JobId.parse(id))
     return {"text": None if piece is None else piece.data.decode(errors="backslashreplace")}
-
-
-ROUTES: list[Route] = [
-    get("/api/live", follow),
-    get("/api/live/last", last_news),
-    get("/api/jobs/{id}/log/last", last_output),
-]
