@@ -11,7 +11,7 @@ from contextlib import suppress
 from coord.celery.admission import Admission
 from coord.celery.keys import Keys
 from coord.client.client import Client
-from coord.errors import ErrorCode, MaybeDone, Unavailable
+from coord.errors import MaybeDone, Unavailable
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.waits import RETRY_S, pause_before_retry, while_kept
 from coord.workers import Worker
@@ -26,7 +26,7 @@ class BeatWorkers:
     Args:
         client: sends the requests.
         keys: of beat's space.
-        prepare: brings the schedules up to date; awaited whenever beat is admitted after a hold.
+        prepare: brings the schedules up to date; awaited each time before it begins to send.
         new_worker: returns a worker that sends tasks if called with True, else a mere steward.
     """
 
@@ -89,8 +89,6 @@ class BeatWorkers:
                     with suppress(SessionLost):
                         await while_kept(session, admission.run(self._obey))
             except (Unavailable, MaybeDone) as error:
-                if error.code is ErrorCode.STOPPING:
-                    raise
                 await pause_before_retry(error, RETRY_S)
 
     async def _obey(self, is_granted: bool) -> None:
