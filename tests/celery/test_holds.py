@@ -3,6 +3,7 @@
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from typing import Any
@@ -202,3 +203,21 @@ def test_a_beat_that_has_not_noticed_the_hold_puts_off_its_task(
     client.delete(places.holds + RESTORE)
     scheduler._send(*send)
     assert messages(client, places) == 1
+
+
+def test_beat_ends_while_a_task_is_being_sent(
+    beat: Callable[..., Scheduler], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    began, closed, returned = threading.Event(), threading.Event(), threading.Event()
+
+    def send(*_: object) -> None:
+        began.set()
+        closed.wait(PATIENCE_S)
+        returned.set()
+
+    monkeypatch.setattr(Scheduler, "_send", send)
+    scheduler = beat(0.2)
+    assert began.wait(PATIENCE_S)
+    scheduler.close()
+    assert not returned.is_set()
+    closed.set()

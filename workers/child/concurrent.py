@@ -105,7 +105,8 @@ class ConcurrentRunner:
             await self._closed.wait()
         running = (task for _, task in self._running.values())
         await asyncio.gather(*running, *self._telling, return_exceptions=True)
-        self._threads.shutdown()
+        # Only the thread of a cancelled task can still run, and it may be waiting for this loop.
+        self._threads.shutdown(wait=False)
 
     def _probed(self, probe: LoopProbe, loop: asyncio.AbstractEventLoop) -> Probed:
         frames = probe.blocking_frames()
