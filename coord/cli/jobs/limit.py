@@ -156,7 +156,7 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
         print_json([_status_json(status) for status in standings])
     elif form is Format.TABLE:
         rows = [_status_json(each) for each in standings]
-        columns = tuple(max(rows, key=len))
+        columns = tuple(dict.fromkeys(name for row in rows for name in row))
         print_table(columns, [tuple(row.get(each, "") for each in columns) for row in rows])
     else:
         for status in standings:

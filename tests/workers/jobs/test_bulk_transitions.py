@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from coord.protocol.expansion import expand, expansion_bytes
 from coord.protocol.model import KeyValue
+from coord.protocol.requests import ForEach, TxnOp
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs import enqueue
@@ -44,6 +45,11 @@ OPTIONS: list[dict[str, Any]] = [
 ]
 
 
+def _rows(op: Bulk) -> tuple[TxnOp, ...]:
+    assert isinstance(op, ForEach)
+    return expand(op).success
+
+
 @pytest.mark.parametrize("options", [*OPTIONS, {"unique": "u"}, {"args": {FLOW: {}}}], ids=str)
 def test_a_job_moves_in_bulk_just_if_its_row_is_its_step(options: dict[str, Any]) -> None:
     job, ending = Job("f", **options), JobOutcome(State.DONE, "f", token=7)
@@ -51,10 +57,10 @@ def test_a_job_moves_in_bulk_just_if_its_row_is_its_step(options: dict[str, Any]
         KeyValue(place + ID.item.encode(), encode_job(job), 7, 8, 2)
         for place in (AT.parked, AT.held_by("w"))
     )
-    (row,) = expand(admit_many(PLACES, "mail", [job.limits], [parked])).success
+    (row,) = _rows(admit_many(PLACES, "mail", [job.limits], [parked]))
     assert (row == admit_if(PLACES, ID, parked, job, ()).nested()) is can_admit_many(job, parked)
     lease, records = job.result_ttl_ms and 3, [encode_record(ending, job)]
-    (row,) = expand(end_many(PLACES, "mail", [job.limits], "w", [held], records, lease)).success
+    (row,) = _rows(end_many(PLACES, "mail", [job.limits], "w", [held], records, lease))
     assert (row == end_held(PLACES, ID, job, "w", ending, lease).nested()) is can_end_many(job)
 
 

@@ -22,9 +22,9 @@ from coord.workers import (
 )
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.limit_names import LIMIT_BYTES_MAX, limit_name, name_of_text
+from coord.workers.jobs.limit_names import LIMIT_BYTES_MAX, limit_name, name_of_text, rule_names
 from coord.workers.jobs.templates import limit_of
-from coord.workers.limits.rule import check_rule_name, rule_names
+from coord.workers.limits.rule import check_rule_name
 
 TYPED = [
     "acme", "müller", "mu\u0308ller", "Acme Inc", "ann+shop@example.org", "auth0|123", "", "a/b",
