@@ -10,7 +10,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Txn
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.harness.steward_term import new_term
-from coord.testing.local import LocalClient, in_loop, settle
+from coord.testing.local import in_loop, settle
 from coord.workers.jobs.direct_admission import AGAIN_MS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.names import ORDER_LIMITS
@@ -21,6 +21,7 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
+from tests.recipes.partitioned import LaggingClient
 
 READY, PARKED = State.READY, State.PARKED
 
@@ -169,27 +170,6 @@ async def test_the_steward_takes_such_an_admission_back_when_the_queue_closes() 
         assert await scene.state(job_id) is PARKED
 
 
-class _Behind(LocalClient):
-    """Hears of each change some turns of the loop later."""
-
-    def __init__(self, scene: _Scene, random: Random) -> None:
-        super().__init__(scene.cluster)
-        self._random = random
-
-    def watch(self, *args: Any, **options: Any) -> Any:
-        watch = super().watch(*args, **options)
-        usual, random = type(watch), self._random
-
-        class Late(usual):  # type: ignore[misc, valid-type]
-            async def __anext__(self) -> Any:
-                batch = await super().__anext__()
-                await settle(random.randrange(30))
-                return batch
-
-        watch.__class__ = Late
-        return watch
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @in_loop
@@ -210,7 +190,8 @@ async def test_producers_and_changing_stewards_that_lag_never_exceed_a_limit(see
             await scene.end(held)
 
     for _ in range(4):
-        async with at_work(scene, AdmissionChore, client=_Behind(scene, random)):
+        lagging = LaggingClient(scene.cluster, random.randrange(10, 30))
+        async with at_work(scene, AdmissionChore, client=lagging):
             for _ in range(6):
                 for _ in range(400):
                     if not await scene.items(scene.places.waiting("all")):
