@@ -181,6 +181,9 @@ check-newest: ## run the quick tests on conda-forge's newest Python, as on macOS
 check-oldest: ## run the quick tests with the oldest libraries that pyproject.toml allows
 	@PYTHON="$(PYTHON)" OLDEST=1 .ci/check-python
 
+release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and print one table; continues where it stopped
+	@$(BIN)/python .ci/release_check.py $(PARTS)
+
 ##@ Simulations and faults
 
 sim: $(VENV)/.stamp ## simulate SEEDS (1000) clusters with faults

@@ -1,0 +1,237 @@
+"""Run everything that a release must pass, and print one table.
+
+Without names, this runs the parts that have not yet passed on this commit, so repeating the command
+continues an interrupted check. Named parts run in any case.
+
+The exit code is 0 only if every part has passed on this commit. It is 1 if a part has failed, 2 if
+the check was refused, and 3 if a part was skipped, interrupted or has not run.
+"""
+
+import argparse
+import contextlib
+import fcntl
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+PASSED, FAILED, SKIPPED = "passed", "FAILED", "SKIPPED"
+INTERRUPTED, NOT_RUN = "INTERRUPTED", "NOT RUN"
+ROOT_USER = "root"
+CLEAN_UP_S = 30
+# They would make a part check less, or ignore its failures.
+NARROWING = (
+    "MAKEFLAGS", "GNUMAKEFLAGS", "PYTEST_ADDOPTS", "SEEDS", "SECONDS", "DRILLS", "TESTS", "OPTIONS",
+)  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Part:
+    """A command of the shell, and the programs (or ROOT_USER) that it cannot install itself."""
+
+    name: str
+    command: str
+    needs: tuple[str, ...] = ()
+    advice: str = ""
+
+
+@dataclass(frozen=True)
+class Result:
+    """What the last run of a part gave."""
+
+    state: str = NOT_RUN
+    seconds: int = 0
+    note: str = ""
+    failures: int = 0
+    """Counts all runs on this commit, so that a pass at the second try is seen as one."""
+
+
+class Refused(Exception):
+    """A result would not be that of one commit."""
+
+
+_PYTEST = "make full-environment && build/full-venv/bin/python -m pytest -q --no-skips"
+_READ_GOLDEN_FILES = "$(git grep -il golden -- '*/test_*.py' ':!*/releases/*' ':!*/house/*')"
+_SIMULATORS = ("sim", "sim-recipes", "sim-jobs", "sim-combinations", "sim-edits")
+# The short ones come first.
+PARTS = (
+    Part("install-wheel", "make wheel && .ci/install wheel"),
+    Part("install-git", ".ci/install git"),
+    Part("check", "make check docs", ("npm",), "install Node.js"),
+    Part("old-data", f"{_PYTEST} tests/releases/test_stored_data.py {_READ_GOLDEN_FILES}"),
+    Part("upgrade", f"{_PYTEST} tests/releases --ignore tests/releases/test_stored_data.py"),
+    *(Part(name, f"make {name}") for name in ("chaos", "chaos-jobs", "drill-jobs", "test-web")),
+    *(Part(name, f"make {name}") for name in ("test-all", *_SIMULATORS)),
+    Part(
+        "test-chart",
+        ".ci/programs && PYTEST_ADDOPTS=--no-skips make test-chart",
+        (
+            *(ROOT_USER, "ip", "unshare", "buildah", "mmdebstrap", "kubectl"),
+            *("kube-apiserver", "kube-controller-manager", "kube-scheduler"),
+        ),
+        "see Debian's iproute2, buildah and mmdebstrap, and conda-forge's kubernetes-server and "
+        "kubernetes-client",
+    ),
+)
+
+
+class Check:
+    """The results of one commit, which are kept below build/release-check."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self.commit = _clean_commit(root)
+        self.folder = root / "build" / "release-check" / self.commit
+
+    def result(self, part: Part) -> Result:
+        """Return what `part` last gave on this commit."""
+        file = self.folder / f"{part.name}.json"
+        return Result(**json.loads(file.read_text())) if file.exists() else Result()
+
+    @contextlib.contextmanager
+    def alone(self) -> Iterator[None]:
+        """Keep other checks out of this checkout, whose environments they would share."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        with (self.folder.parent / "lock").open("w") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Refused("another check is running in this checkout") from None
+            yield
+
+    def run(self, part: Part) -> None:
+        """Run `part`, and record its result if the tree has stayed as it was."""
+        before = Result(failures=self.result(part).failures)
+        if missing := [need for need in part.needs if not _has(need)]:
+            note = f"needs {', '.join(missing)}; {part.advice}"
+            self._record(part, replace(before, state=SKIPPED, note=note))
+            return
+        log = self.folder / f"{part.name}.log"
+        _say(f"{part.name}: running, with its output in {log.relative_to(self._root)}")
+        self._record(part, replace(before, state=INTERRUPTED))  # also true after a kill
+        started = time.monotonic()
+        code = _shell(part.command, self._root, log)
+        seconds = round(time.monotonic() - started)
+        if _clean_commit(self._root) != self.commit:
+            raise Refused(f"the commit changed while {part.name} ran")
+        if code:
+            note = f"exit code {code}; see {log.relative_to(self._root)}"
+            self._record(part, Result(FAILED, seconds, note, before.failures + 1))
+        else:
+            self._record(part, Result(PASSED, seconds, _skips_in(log), before.failures))
+
+    def _record(self, part: Part, result: Result) -> None:
+        draft = self.folder / f"{part.name}.draft"
+        draft.write_text(json.dumps(asdict(result)))
+        draft.replace(draft.with_suffix(".json"))
+        if result.state != INTERRUPTED:
+            _say(f"{part.name}: {result.state}")
+
+
+def _clean_commit(root: Path) -> str:
+    """Return the commit that is checked out, unless a file differs from it."""
+
+    def git(*words: str) -> str:
+        done = subprocess.run(["git", *words], cwd=root, capture_output=True, text=True)
+        if done.returncode:
+            raise Refused(f"this needs a git checkout: {done.stderr.strip()}")
+        return done.stdout.rstrip()
+
+    if changes := git("status", "--porcelain", "--untracked-files=normal"):
+        raise Refused(f"results count only for a clean tree; commit or remove these:\n{changes}")
+    return git("rev-parse", "HEAD")
+
+
+def _has(need: str) -> bool:
+    return os.geteuid() == 0 if need == ROOT_USER else shutil.which(need) is not None
+
+
+def _shell(command: str, root: Path, log: Path) -> int:
+    """Run `command`; at an interruption, let it stop its servers before it is killed."""
+    environment = {name: value for name, value in os.environ.items() if name not in NARROWING}
+    with log.open("w") as output:
+        process = subprocess.Popen(
+            command, shell=True, cwd=root, env=environment, start_new_session=True,
+            stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+        )  # fmt: skip
+    try:
+        return process.wait()
+    except KeyboardInterrupt:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGINT)
+            with contextlib.suppress(subprocess.TimeoutExpired, KeyboardInterrupt):
+                process.wait(CLEAN_UP_S)
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+        raise
+
+
+def _skips_in(log: Path) -> str:
+    """Count the tests that --no-skips has let pass, such as those that need root."""
+    counts = re.findall(r"\d+ passed, (\d+) skipped", log.read_text(errors="replace"))
+    return f"tests that this machine cannot run: {sum(map(int, counts))}" if counts else ""
+
+
+def _table(commit: str, results: dict[str, Result]) -> str:
+    rows = [f"{'part':<18}{'result':<13}{'time':>8}  note"]
+    for name, result in results.items():
+        took = f"{result.seconds // 60}:{result.seconds % 60:02}"
+        notes = [result.note]
+        if result.failures and result.state != FAILED:
+            notes.append(f"earlier failures on this commit: {result.failures}")
+        shown = took if result.state in (PASSED, FAILED) else ""
+        rows.append(f"{name:<18}{result.state:<13}{shown:>8}  {'; '.join(filter(None, notes))}")
+    passed = sum(result.state == PASSED for result in results.values())
+    verdict = "ready for release" if passed == len(results) else "NOT ready for release"
+    rows += ["", f"{passed} of {len(results)} parts have passed on {commit[:8]}: {verdict}"]
+    return "\n".join(row.rstrip() for row in rows)
+
+
+def _say(text: str) -> None:
+    sys.stderr.write(f"release-check: {text}\n")
+
+
+def main(arguments: Sequence[str], parts: Sequence[Part] = PARTS, root: Path = ROOT) -> int:
+    """Return the exit code."""
+    named = {part.name: part for part in parts}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"of {', '.join(named)}")
+    parser.add_argument("--table", action="store_true", help="run nothing; only print the table")
+    options = parser.parse_args(arguments)
+    if unknown := [name for name in options.parts if name not in named]:
+        parser.error(f"no part is called {unknown[0]}; there are {', '.join(named)}")
+    try:
+        check = Check(root)
+        left = [part for part in parts if check.result(part).state != PASSED]
+        if not options.table:
+            with check.alone(), contextlib.suppress(KeyboardInterrupt):
+                for part in [named[name] for name in options.parts] or left:
+                    check.run(part)
+    except Refused as refusal:
+        _say(str(refusal))
+        return 2
+    results = {part.name: check.result(part) for part in parts}
+    sys.stdout.write(_table(check.commit, results) + "\n")
+    states = {result.state for result in results.values()}
+    return 0 if states == {PASSED} else 1 if FAILED in states else 3
+
+
+def hear_stops() -> None:
+    """Treat every request to stop like Ctrl-C. The parts inherit no ignored SIGINT then."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as under nohup
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
+
+
+if __name__ == "__main__":
+    hear_stops()
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,142 @@
+"""`make release-check` passes only if every part has passed on one commit; parts are stand-ins."""
+
+import re
+import runpy
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+SCRIPT = runpy.run_path(str(ROOT / ".ci" / "release_check.py"))
+Part = SCRIPT["Part"]
+COMMIT = "git -c user.name=test -c user.email=test@localhost commit -q --allow-empty -m next"
+
+
+def noting(name, then="true", **more):
+    return Part(name, f"echo {name} >> build/ran; {then}", **more)
+
+
+class Checkout:
+    def __init__(self, root, capsys):
+        self.root, self._capsys = root, capsys
+        self.shell(f"git init -q && mkdir build && echo build > .gitignore; git add .; {COMMIT}")
+
+    def shell(self, command):
+        subprocess.run(command, shell=True, cwd=self.root, check=True)
+
+    def check(self, parts, *arguments):
+        """Return the exit code and the parts that ran; keep what was printed."""
+        (ran := self.root / "build" / "ran").write_text("")
+        code = SCRIPT["main"](arguments, parts, self.root)
+        self.table, self.told = self._capsys.readouterr()
+        return code, ran.read_text().split()
+
+    @property
+    def states(self):
+        return [re.split(r"  +", row)[1] for row in self.table.splitlines()[1:-2]]
+
+
+@pytest.fixture
+def checkout(tmp_path, capsys):
+    return Checkout(tmp_path, capsys)
+
+
+def test_only_what_has_not_passed_runs_again_and_an_earlier_failure_stays_visible(checkout):
+    parts = [noting("a"), noting("b", "test -e build/mended"), noting("c")]
+    assert checkout.check(parts) == (1, ["a", "b", "c"])
+    assert checkout.states == ["passed", "FAILED", "passed"]
+    checkout.shell("touch build/mended")
+    assert checkout.check(parts) == (0, ["b"])
+    assert "earlier failures on this commit: 1" in checkout.table
+    assert checkout.check(parts) == (0, [])
+
+
+def test_a_skipped_part_names_its_need_and_does_not_pass(checkout):
+    parts = [noting("a"), noting("b", needs=("sh", "no-such-program"), advice="get it")]
+    assert checkout.check(parts) == (3, ["a"])
+    assert checkout.states == ["passed", "SKIPPED"]
+    assert "needs no-such-program; get it" in checkout.table
+    assert "1 of 2 parts have passed" in checkout.table
+
+
+def test_chosen_parts_run_in_any_case_and_do_not_stand_for_the_others(checkout):
+    parts = [noting("a"), noting("b", "test ! -e build/broken")]
+    assert checkout.check(parts, "b") == (3, ["b"])
+    assert checkout.check(parts, "--table") == (3, [])
+    assert checkout.states == ["NOT RUN", "passed"]
+    checkout.shell("touch build/broken")
+    assert checkout.check(parts, "b") == (1, ["b"])
+    with pytest.raises(SystemExit, match="2"):
+        checkout.check(parts, "misspelt")
+
+
+def test_results_count_only_for_their_commit_and_a_clean_tree(checkout):
+    parts = [noting("a")]
+    assert checkout.check(parts) == (0, ["a"])
+    checkout.shell("touch stray")
+    assert checkout.check(parts) == checkout.check(parts, "--table") == (2, [])
+    assert "stray" in checkout.told
+    checkout.shell(f"git add stray && {COMMIT}")
+    assert checkout.check(parts) == (0, ["a"])
+
+
+@pytest.mark.parametrize(
+    ("change", "undo"), [("touch stray", "rm stray"), (COMMIT, "git reset -q --hard HEAD~")]
+)
+def test_a_part_during_which_the_tree_changes_does_not_count(checkout, change, undo):
+    parts = [noting("a", change), noting("b")]
+    assert checkout.check(parts) == (2, ["a"])
+    checkout.shell(undo)
+    assert checkout.check(parts, "--table") == (3, [])
+    assert checkout.states == ["INTERRUPTED", "NOT RUN"]
+
+
+def test_an_interrupted_part_cleans_up_and_the_check_continues_there(checkout):
+    # A timer interrupts, because the part must not signal the process of other tests.
+    waits = "test -e build/cleaned || { trap 'touch build/cleaned; exit' INT; touch build/up; "
+    parts = [noting("a"), noting("b", waits + "while :; do sleep 1; done; }"), noting("c")]
+
+    def interrupt(*_):
+        if (checkout.root / "build" / "up").exists():
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            raise KeyboardInterrupt
+
+    alarm = signal.signal(signal.SIGALRM, interrupt)
+    stop = signal.signal(signal.SIGINT, signal.default_int_handler)
+    timer = signal.setitimer(signal.ITIMER_REAL, 0.2, 0.2)
+    try:
+        assert checkout.check(parts) == (3, ["a", "b"])
+    finally:
+        signal.signal(signal.SIGALRM, alarm)
+        signal.signal(signal.SIGINT, stop)
+        signal.setitimer(signal.ITIMER_REAL, *timer)
+    assert checkout.states == ["passed", "INTERRUPTED", "NOT RUN"]
+    assert (checkout.root / "build" / "cleaned").exists()
+    assert checkout.check(parts) == (0, ["b", "c"])
+
+
+def test_two_checks_do_not_share_a_checkout(checkout):
+    with SCRIPT["Check"](checkout.root).alone():
+        assert checkout.check([noting("a")]) == (2, [])
+
+
+def test_variables_cannot_narrow_a_part(checkout, monkeypatch):
+    monkeypatch.setenv("SEEDS", "1")
+    monkeypatch.setenv("MAKEFLAGS", "-i")
+    assert checkout.check([noting("a", 'test -z "$SEEDS$MAKEFLAGS"')]) == (0, ["a"])
+
+
+def test_tests_that_the_machine_cannot_run_are_counted(checkout):
+    checkout.check([noting("a", "echo 5 passed, 2 skipped; echo 9 passed, 1 skipped")])
+    assert "tests that this machine cannot run: 3" in checkout.table
+
+
+def test_the_parts_use_what_exists_and_leave_out_no_simulator():
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    commands = " && ".join(part.command for part in SCRIPT["PARTS"])
+    used = set(" ".join(re.findall(r"make ([a-z -]+)", commands)).split())
+    assert {each for each in targets if re.match("sim|chaos|drill", each)} < used <= targets
+    paths = re.findall(r"(?:tests|\.ci)/[\w/.]+", commands)
+    assert [path for path in paths if not (ROOT / path).exists()] == []
