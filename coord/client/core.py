@@ -253,16 +253,19 @@ class ClientCore:
 
     def next_wake_ms(self, now_ms: float) -> float:
         """Return when to call `tick` next; infinity if nothing is waiting."""
+        # A write is usually answered long before its next attempt, and a timer wakes the process.
+        requests_ms = self.writes.quiet_until_ms
         if (
-            self.writes.is_busy
+            not requests_ms
             or self.reads.is_busy
             or self.watches.is_waiting
             or self.routes.waits_for_greeting(now_ms)
         ):
             return now_ms + TICK_MS
+        for lane in self.claims:
+            requests_ms = min(requests_ms, lane.step_at_ms)
         heartbeat_ms = now_ms + self._settings.heartbeat_ms if len(self.watches) else NEVER_MS
-        claims_ms = (max(lane.step_at_ms, now_ms + TICK_MS) for lane in self.claims)
-        return min(self.leases.wake_ms, heartbeat_ms, *claims_ms)
+        return min(self.leases.wake_ms, heartbeat_ms, max(requests_ms, now_ms + TICK_MS))
 
     @property
     def is_stranded(self) -> bool:

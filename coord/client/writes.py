@@ -43,6 +43,7 @@ FLIGHT_BYTES_MAX = 2 * limits.FRAME_BYTES_MAX
 FLIGHT_OPS_MAX = limits.WRITER_PENDING_MAX - limits.FRAME_OPS_MAX  # the rest is for renewals
 WRITER_RENEW_MS = limits.WRITER_TTL_MS / 2
 _UNSENT_RETRIES_AT_ONCE = 2
+_QUIET_PACKETS_MAX = 2
 
 
 class WriteLane:
@@ -71,6 +72,18 @@ class WriteLane:
     def is_busy(self) -> bool:
         """Whether any write is waiting or in progress."""
         return bool(self._packets) or self._has_unsent or self._opening is not None
+
+    @property
+    def quiet_until_ms(self) -> float:
+        """Until when `tick` has nothing to do; 0 unless a few frames only await answers."""
+        if self._has_unsent or self._opening is not None or len(self._packets) > _QUIET_PACKETS_MAX:
+            return 0.0
+        until_ms = NEVER_MS
+        for packet in self._packets.values():
+            until_ms = (
+                min(until_ms, packet.step_at_ms, packet.soonest_ms) if packet.address else 0.0
+            )
+        return until_ms
 
     @property
     def _has_unsent(self) -> bool:

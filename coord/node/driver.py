@@ -53,6 +53,7 @@ from coord.wal.interfaces import Completion, SnapshotSaved, Storage
 _PEER_MESSAGES_PER_TURN = 512
 _LONG_TURN_MS = 50.0  # from then on, renewals are served in the pauses of an iteration
 _SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of the members
+_CHECK_BYTES = 16 * 1024  # of entries, after which a leader checks its memory at the next tick
 _QUIET_TICKS = 2  # without requests and entries, after which a node counts as idle
 _SLEEP_TICKS_MAX = 7  # longer than between two heartbeats, which wake a follower anyway
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
@@ -175,6 +176,7 @@ class Node:
         self._idle_from_tick = _QUIET_TICKS
         self._skipped_ticks = 0  # the next ones, for which an idle node does not wake
         self._spared_by = 0
+        self._checked_bytes = 0
         self.expects_more = False
         """Whether the last iteration made progress, so that more work will follow soon."""
         if recovered.note:
@@ -341,12 +343,14 @@ class Node:
         self._ticks += self._busy_ticks + self._tick(now_ms)
         self._busy_ticks = 0
         self._consensus.send_commits(to_all=True)
+        applied_bytes = self._applier.applied_bytes
         is_slow_tick = before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
         if is_slow_tick:
             self._group.tick(before, self._ticks, now_ms)
             self._frontend.tick(before, self._ticks, now_ms)
             self._see_to_alarms(now_ms)
-        elif self._consensus.leads:
+        elif self._consensus.leads and abs(applied_bytes - self._checked_bytes) >= _CHECK_BYTES:
+            self._checked_bytes = applied_bytes
             self._group.memory.check_store()
         self._do_chores(now_ms)
         self._replica.tick(now_ms, is_slow_tick, self._frontend.served)
