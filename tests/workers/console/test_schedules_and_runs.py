@@ -238,7 +238,7 @@ def test_no_edge_of_the_graph_crosses_a_box(shop, page):
         for n in range(12)
     ]
     script = """
-        const graph = document.body.appendChild(module.stageGraph(arguments[0]));
+        const graph = document.body.appendChild(module.stageGraph(arguments[0]).at(-1));
         const isIn = ({x, y}) => [...graph.querySelectorAll("a")].some((box) =>
             Math.abs(x - box.offsetLeft - box.offsetWidth / 2) < box.offsetWidth / 2 - 1 &&
             Math.abs(y - box.offsetTop - box.offsetHeight / 2) < box.offsetHeight / 2);
