@@ -104,4 +104,6 @@ def test_only_a_page_with_its_token_acts_as_a_person(browser):
         ("run", "console"),
         ("set", "console"),
     ]
-    assert browser.http.get(AT, headers={"x-coord-token": "stale"}).status_code == 403
+    stale = {"x-coord-token": "stale"}
+    assert browser.http.post(f"{AT}/s/pause", json={}, headers=stale).status_code == 403
+    assert browser.http.get(AT, headers=stale).status_code == 200  # it reads as nobody
