@@ -28,7 +28,7 @@ from coord.simulation.cluster.reference_store import DumbStore
 from coord.store import keyspace, leases
 from coord.store.checks import check_write
 
-GOLDEN = Path(__file__).parents[2] / "golden" / "for-each-1.json"
+GOLDEN = Path(__file__).parents[2] / "golden"
 RIGHTS = Rights(
     [Permission(Access.READWRITE, b"a", b"r"), Permission(Access.WRITE, b"r", b"s", b"r/1*")]
 )
@@ -73,8 +73,9 @@ def test_it_equals_its_expansion(seed: int, monkeypatch: pytest.MonkeyPatch) -> 
     assert short.store.digest() == long.store.digest()
 
 
-def test_golden_entries_keep_their_bytes_and_their_effect() -> None:
-    golden, feed = json.loads(GOLDEN.read_text()), Feed()
+@pytest.mark.parametrize("name", ["for-each-1.json", "count-compare-1.json"])
+def test_golden_entries_keep_their_bytes_and_their_effect(name: str) -> None:
+    golden, feed = json.loads((GOLDEN / name).read_text()), Feed()
     for entry in golden["entries"]:
         batch = decode_batch(bytes.fromhex(entry["payload"]))
         frames = tuple(map(client_frames.encode, batch.frames))
