@@ -64,9 +64,12 @@ class LaggingClient(LocalClient):
         from_key: bool = False,
         start_revision: int = 0,
         no_delete: bool = False,
+        subfolder: Text = b"",
     ) -> LocalWatch:
         start, end = ops.key_range(key, range_end, prefix, from_key)
-        watch = LaggingWatch(self.cluster, start, end, start_revision, no_delete)
+        watch = LaggingWatch(
+            self.cluster, start, end, start_revision, no_delete, ops.text_bytes(subfolder)
+        )
         watch.lag_turns = self._lag_turns
         return watch
 

@@ -31,7 +31,7 @@ from coord.workers.jobs.transitions import Move, is_open, queue_limit, rule_unch
 JOB_BYTES_MAX = 16 * 1024  # the transaction contains the job twice
 LIMITS_MAX = 8
 REMEMBERED_MAX = 10_000
-AGAIN_MS = 60_000  # after that, it tries again what a rule, a role or a member has prevented
+AGAIN_MS = 60_000  # then it tries again what a rule, a role or an old version has prevented
 _NOT_POSSIBLE = (ErrorCode.PERMISSION_DENIED, ErrorCode.MEMBERS_TOO_OLD, ErrorCode.MALFORMED)
 
 
@@ -130,6 +130,10 @@ class KnownLimits:
         """
         self._is_refused |= error.code in _NOT_POSSIBLE
         return error.code in _NOT_POSSIBLE
+
+    def pause(self) -> None:
+        """Leave all admissions to the steward for a while."""
+        self._is_refused = True
 
     def _forget_obstacles(self) -> None:
         if (now_unix_ms := self._timer.now_unix_ms()) not in self._trusted_ms:

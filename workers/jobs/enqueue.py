@@ -38,6 +38,7 @@ from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
+from coord.workers.jobs.features import Feature
 from coord.workers.jobs.filling import CallMarks
 from coord.workers.jobs.isolation import explain_denial
 from coord.workers.jobs.job import JobId, encode_job, rank
@@ -113,6 +114,9 @@ async def _try_admitting(site: Site, new: NewJob, move: Move) -> TxnReply | None
     if not new.job.limits or (step := site.limits.admitting(new, move)) is None:
         return None
     try:
+        if not await site.features.is_known(Feature.DIRECT_ADMISSION):
+            site.limits.pause()
+            return None
         reply = await site.quotas.txn((new,), move.compare, (step,), obstacles(site, new))
     except CoordError as error:
         if not site.limits.give_up(error):

@@ -33,6 +33,7 @@ class Feature(Enum):
     # Since 0.5.0.
     LIMIT_COSTS = "limit-costs"  #: jobs have costs in limits, and limits have pauses
     WAITING_CLAIMS = "waiting-claims"  #: a steward says when it waits for a worker with room
+    DIRECT_ADMISSION = "direct-admission"  #: a steward expects producers to admit jobs too
     REPAIRS = "repairs"  #: pipelines keep going, skip and time out; schedules owe due times
     PUSHES = "pushes"  #: schedules have titles and gaps, expire, and run at a role's request
 
@@ -71,11 +72,14 @@ class Features:
         Raises:
             Refused: a worker of an older version is running.
         """
-        if feature in self._known:
-            return
-        if not await all_know(self._client, self._places, feature):
+        if not await self.is_known(feature):
             raise Refused(
                 f"{what} needs all workers to be upgraded first, and a worker of an older version "
                 "of coord is running; nothing was done"
             )
-        self._known.add(feature)
+
+    async def is_known(self, feature: Feature) -> bool:
+        """Tell whether every living worker knows a feature; once they did, nothing is read."""
+        if feature not in self._known and await all_know(self._client, self._places, feature):
+            self._known.add(feature)
+        return feature in self._known

@@ -205,3 +205,13 @@ async def test_producers_and_changing_stewards_that_lag_never_exceed_a_limit(see
                     await end_one()
                     await go_on()
     assert min(states[READY], states[PARKED]) > 30
+
+
+@in_loop
+async def test_beside_a_worker_of_the_previous_release_only_the_steward_admits() -> None:
+    scene = await _with_silent_steward()
+    await scene.client.put(scene.places.workers + b"old", b"{}")
+    await scene.limits.set("a", Limit(2))
+    await scene.learn("a")
+    await scene.learn("a")
+    assert await scene.add("a") is PARKED
