@@ -122,7 +122,7 @@ class _Keepers:
             log.error("invalid gate in the store", gate=name)
             return
         news = self._wakeups[name] = asyncio.Event()
-        keeper = Keeper(self._term, self._timer, self._gates, gate, kv.mod_revision, Listener(news))
+        keeper = Keeper(self._term, self._timer, self._gates, gate, kv.mod_revision, news)
         self._tasks[name] = asyncio.create_task(self._keep(keeper), name=f"gate {name}")
         if gate.rearm == "empty" and _BATCH_NEWS not in self._tasks:
             following = self._batch_news.run(self._gates.revision)
@@ -173,10 +173,11 @@ class Keeper:
         gates: a mirror of all gates.
         gate: the definition of this gate.
         set_revision: the revision of this definition.
-        listener: told by the owner of changes of the gate's own keys, and of `batch_news`.
+        news: set by the owner when the gate must be read again.
         absent: the awaited functions of which its queue is known to have no job.
         first: the ends of the keys of the awaited jobs that run first.
         turn: whether it holds back calls that would fill its queue.
+        listener: what `batch_news` knows of it.
     """
 
     term: Tenure
@@ -184,15 +185,15 @@ class Keeper:
     gates: Mirror
     gate: Gate
     set_revision: int
-    listener: Listener
+    news: asyncio.Event
     absent: set[Arrived] = field(factory=set)
     first: set[bytes] = field(factory=set)
     turn: _Turn = field(factory=_Turn)
+    listener: Listener = field(init=False)
 
-    @property
-    def news(self) -> asyncio.Event:
-        """Set when the gate must be read again."""
-        return self.listener.news
+    @listener.default
+    def _listening(self) -> Listener:
+        return Listener(self.news)
 
     @property
     def _places(self) -> GateKeys:
