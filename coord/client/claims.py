@@ -77,10 +77,10 @@ class ClaimLane:
     def ask(self, demand: Demand, *, wants_notice: bool) -> None:
         """Set what the open claim is to take.
 
-        More room for one that waits is told with its next repetition: the answer to the smaller
+        More room for one that stands is told with its next repetition: the answer to the smaller
         claim is followed by a new one anyway, and a message costs both sides a wake-up.
         """
-        stands = self._demand.room and not (self._is_changed or wants_notice)
+        stands = self._demand.room and not self._is_changed and wants_notice == self._wants_notice
         has_grown = demand.room > self._demand.room
         if stands and has_grown and replace(self._demand, room=demand.room) == demand:
             self._demand = demand

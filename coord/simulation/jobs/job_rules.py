@@ -21,9 +21,10 @@ from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.error_kinds import error_entry, is_retrying
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job
 from coord.workers.jobs.keys import KeyLayout, unique_of
+from coord.workers.jobs.limit_names import rule_names
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import ENDED, TRANSITIONS, State
-from coord.workers.limits.rule import rule_for, rule_names, stored_rule
+from coord.workers.limits.rule import rule_for, stored_rule
 
 _ALLOWED = {(state, after) for (state, _), afters in TRANSITIONS.items() for after in afters}
 _PLACES = {
