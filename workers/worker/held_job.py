@@ -16,6 +16,7 @@ from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.durable import FLOW
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
@@ -288,7 +289,8 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     if held.is_overdue or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms:
         how = "exceeded" if held.is_overdue else "ends before the next attempt"
         cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
-        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
+        log = _left_undone(held, outcome.log)
+        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, log))
     return verdict
 
 
@@ -322,18 +324,29 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
     if held.attempt > job.attempts_max:
         count = max(held.losses, sum(run.cause.startswith(LOST) for run in job.history))
         times = "once" if count == 1 else f"{count} times"
-        ending = _ending(held, State.DEAD, worker, now_unix_ms, f"{LOST} {times}, and {IN_DOUBT}")
+        cause = f"{LOST} {times}, and {IN_DOUBT}"
+        ending = _ending(held, State.DEAD, worker, now_unix_ms, cause, _left_undone(held))
         last = Attempt(held.attempt - 1, ending.cause, worker, 0, now_unix_ms)
         return End(msgspec.structs.replace(ending, attempt=last.number), last)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
-        return dead_letter(
-            held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms
-        )
+        cause = f"total limit of {job.total_limit_ms} ms exceeded"
+        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, _left_undone(held)))
     is_late = 0 < job.expires_unix_ms <= now_unix_ms
     if is_late and held.attempt == 1 and not (job.was_started or held.was_aborted):
         cause = "not started in time"
         return End(_ending(held, State.EXPIRED, worker, now_unix_ms, cause=cause))
     return None
+
+
+def _left_undone(held: HeldJob, log: str = "") -> str:
+    """Return the log of a job that is dead by a decision in which its code had no part."""
+    if held.flow is None and FLOW not in held.job.args:
+        return log
+    return (
+        f"{log}\nwarning: this durable function has ended outside its own code, so undos that it "
+        f"has planned may not have run. Continue it with `coord job retry {held.id}`, and cancel "
+        "it then to run them."
+    ).lstrip("\n")
 
 
 def dead_letter(held: HeldJob, cause: str, worker: str, now_unix_ms: int) -> End:

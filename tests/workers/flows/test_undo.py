@@ -149,3 +149,18 @@ def test_an_undo_that_fails_spares_no_other_and_is_repeated_by_a_retry(
     shop.app.jobs.replay(handle.id)
     assert handle.wait().state is State.CANCELLED
     assert shop.effects == ["flight", "hotel", "undo flight", "undo hotel"]
+
+
+def test_a_function_that_ends_at_its_total_limit_says_that_no_undo_ran(
+    shop: Shop, kit: Kit
+) -> None:
+    def act(flow: Any, name: str) -> None:
+        shop.note(name)
+
+    handle = trip(shop, act, total_limit_ms=1_500)
+    kit.advance(seconds=2)
+    assert "undos that it has planned may not have run" in handle.wait().log
+    assert shop.effects == [STEPS[0]]
+    shop.app.jobs.replay(handle.id)
+    handle.cancel()
+    assert (handle.wait().state, shop.effects[-1]) == (State.CANCELLED, f"undo {STEPS[0]}")

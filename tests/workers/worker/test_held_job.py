@@ -4,6 +4,7 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
+from coord.workers.jobs.durable import FLOW
 from coord.workers.jobs.job import Backoff, Job, JobId
 from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import (
@@ -107,3 +108,14 @@ def test_only_a_job_never_tried_can_be_too_late_to_start() -> None:
     assert before_start(tried, "w", NOW) is None
     assert before_start(put_off, "w", NOW) is None
     assert before_start(late, "w", NOW - 1) is None
+
+
+def test_only_a_durable_function_that_dies_outside_its_code_warns_of_its_undos() -> None:
+    durable: dict[str, object] = {FLOW: [1, 0, 1]}
+    for args in ({}, durable):
+        lost = before_start(held(Job("f", args, attempts_max=1, tries=1)), "w", NOW)
+        late = judged(held(Job("f", args, total_limit_ms=10)), Failed(1, 10, "why", log="said"))
+        assert isinstance(lost, End)
+        assert isinstance(late, End)
+        assert late.ending.log.startswith("said")
+        assert {"undos" in each.ending.log for each in (lost, late)} == {bool(args)}
