@@ -1,5 +1,6 @@
 """Sends many messages in one transaction, or with conditions and further operations."""
 
+import logging
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -16,6 +17,8 @@ TRIES_MAX = 5
 MESSAGES_MAX = 256
 MESSAGE_BYTES_MAX = 400_000
 """How many bytes of messages one transaction has at most, if it has more than one message."""
+
+log = logging.getLogger("coord.celery")
 
 
 @contextmanager
@@ -123,7 +126,16 @@ class Batch:
         if self._sender is None:
             return
         cluster, broker = self._sender
-        for part in _split(self._publications):
+        parts = list(_split(self._publications))
+        if compare and len(parts) > 1:  # once the first part is sent, nobody sends the others again
+            log.warning(
+                "only %d of the %d tasks in the body of a chord fit into the transaction that ends "
+                "it; the others are lost if this worker dies before it has sent them. Let the body "
+                "be one task with acks_late that sends the group.",
+                len(parts[0]),
+                len(self._publications),
+            )
+        for part in parts:
             if not _send(cluster, broker, part, compare, success):
                 return
             compare = success = ()

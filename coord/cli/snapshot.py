@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -51,6 +52,9 @@ from coord.store.restart import (
     start_revision,
     survey,
 )
+
+if TYPE_CHECKING:
+    from coord.node.data_folder.offline import OfflineMember
 
 
 @click.group(name="snapshot")
@@ -273,10 +277,26 @@ def restore(
         why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
         risk = "revisions can go back if the cluster was restored since this backup was saved"
         click.echo(f"warning: {why}, so {risk}", err=True)
-    if offline is not None and salvage:
+    if offline is None:
+        click.echo(_what_goes_back(is_held=hold), err=True)
+    else:
+        _tell_of_folder(offline, salvage=salvage, majority_lost=majority_lost)
+
+
+def _tell_of_folder(offline: "OfflineMember", *, salvage: bool, majority_lost: bool) -> None:
+    if salvage:
         click.echo(what_is_lost(offline))
-    if offline is not None and (majority_lost or not salvage):
+    if majority_lost or not salvage:
         click.echo(what_is_taken(offline))
+
+
+def _what_goes_back(*, is_held: bool) -> str:
+    """Name the effects of restoring a backup that nothing reports later."""
+    when = "after `coord backup release`" if is_held else "at once, unless you restore with --hold"
+    return (
+        f"note: jobs and steps that have run since this backup run again {when}; tokens and "
+        "passwords that were revoked or changed since are valid again"
+    )
 
 
 def _holds(pieces: Iterator[bytes]) -> tuple[dict[bytes, str], Collection[int]]:

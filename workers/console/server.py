@@ -97,6 +97,12 @@ async def serve(
     serving = asyncio.create_task(server.serve([listening]), name="console")
     scheme = "http" if tls is None else "https"
     click.echo(f"console at {scheme}://{f'[{host}]' if ':' in host else host}:{port}{base_path}")
+    if tls is None and not _is_loopback(host):
+        click.echo(
+            "warning: open to the network without TLS, so passwords and tokens reach the console "
+            "in plain text, unless a proxy encrypts them. Set --cert-file and --key-file",
+            err=True,
+        )
     try:
         await asyncio.shield(serving)
     except asyncio.CancelledError:

@@ -229,7 +229,8 @@ def test_no_order_of_restores_repeats_a_revision_or_a_lease(
     backups, reached, leases = [b"".join(parts())], 51, set()
     for number, source in enumerate([0, 0, 2, 1, 0]):
         (tmp_path / "backup").write_bytes(backups[source])
-        assert not restore(coord_command, tmp_path / "backup", tmp_path / str(number)).stderr
+        result = restore(coord_command, tmp_path / "backup", tmp_path / str(number))
+        assert (result.exit_code, "warning" in result.stderr) == (0, False)
         store = started(tmp_path / str(number), cluster=1_000 * (number + 1))
         assert reached < store.compact_revision < 2**53, "every watch is told"
         frame = WriteFrame(1, 0, 0, (LeaseGrant(ttl_ms=1_000), Put(b"a", b"")))
@@ -332,3 +333,15 @@ def test_a_snapshot_of_etcd_is_recognized(coord_command: Any, tmp_path: Path) ->
     assert "is a snapshot of etcd" in result.stderr
     assert "make-mirror" in result.stderr
     assert not folder.exists()
+
+
+@pytest.mark.parametrize(
+    ("options", "when"), [((), "at once"), (("--hold",), "after `coord backup release`")]
+)
+def test_a_restore_says_what_runs_again_and_what_is_valid_again(
+    coord_command: Any, tmp_path: Path, options: tuple[str, ...], when: str
+) -> None:
+    (file := tmp_path / "backup.snap").write_bytes(b"".join(parts()))
+    told = restore(coord_command, file, tmp_path / "n1", *options).stderr
+    assert f"since this backup run again {when}" in told
+    assert "revoked or changed since are valid again" in told

@@ -1,8 +1,10 @@
 """The address of the console, and the libraries that it needs."""
 
+import asyncio
 import importlib.util
 import json
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 from urllib.error import URLError
 from urllib.request import urlopen
 
@@ -60,3 +62,24 @@ def test_a_local_cluster_can_start_a_console(tmp_path: Path) -> None:
             assert [member["name"] for member in json.load(reply)["members"]] == ["n1"]
     with pytest.raises(URLError):
         urlopen(address)
+
+
+@pytest.mark.parametrize(
+    ("is_remote", "has_tls", "warns"),
+    [(True, False, True), (True, True, False), (False, False, False)],
+)
+def test_a_console_that_others_can_reach_without_tls_warns(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    is_remote: bool,
+    has_tls: bool,
+    warns: bool,
+) -> None:
+    uvicorn = pytest.importorskip("uvicorn")
+    from coord.workers.console import server
+
+    monkeypatch.setattr(uvicorn.Server, "serve", AsyncMock())
+    monkeypatch.setattr(server, "_is_loopback", lambda host: not is_remote)
+    with server.listen("127.0.0.1:0", allow_remote=True) as listening:
+        asyncio.run(server.serve(Mock(), listening, tls=Mock() if has_tls else None))
+    assert ("without TLS" in capsys.readouterr().err) is warns
