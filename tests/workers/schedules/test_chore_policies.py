@@ -146,3 +146,14 @@ async def test_with_skip_a_job_made_up_for_stands_in_the_way_of_the_others(
     await world.steward()
     assert await world.dues() == ["2026-11-22T10:01:00Z"]
     assert await world.tally() == (1, 4, 0)
+
+
+@in_world
+async def test_an_outage_costs_no_interval_under_queue_all(world: ScheduleWorld) -> None:
+    await world.schedules.set(minutely(overlap=Overlap.QUEUE_ALL, catch_up_ms=2 * MINUTE_MS))
+    await world.advance_to("2026-11-22T10:05:30")
+    await world.steward()
+    for minute in range(1, 6):
+        assert await world.dues() == [f"2026-11-22T10:0{minute}:00Z"]
+        await world.complete()
+    assert await world.tally() == (5, 0, 0)
