@@ -146,6 +146,29 @@ def test_pipelines_are_filtered_and_listed_newest_first(browser: Browser) -> Non
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("anew", [False, True])
+def test_run_again_starts_anew_only_with_its_switch(served: Served, page: Page, anew: bool) -> None:
+    schedule = Schedule("nightly", Job("send"), YEARLY, "mail")
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).run("nightly", due="2020-07-01"))
+    served.do(lambda jobs: bury(jobs, "no customer_id"))
+    page.open(f"{served.address}/schedules/nightly")
+    page.run("""const real = fetch;
+        window.fetch = (path, options) => {
+            if (path.endsWith("/run")) window.sent = JSON.parse(options.body);
+            return real(path, options);
+        };""")
+    page.click("button", "Run again")
+    page.click("dialog label", "Start anew")
+    if not anew:
+        page.click("dialog button", "No, leave it")
+        page.click("button", "Run again")
+    page.click("dialog button", "Run again")
+    page.wait_for("td .badge", "waiting")
+    assert page.run("return window.sent.again") is anew
+
+
+@pytest.mark.long
 def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: Page) -> None:
     schedule = Schedule("nightly", Job("send"), YEARLY, "mail")
     served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))

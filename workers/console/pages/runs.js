@@ -24,14 +24,29 @@ export function runList(schedule, runs, refresh) {
 /** Whether a run comes from "Run now", so that its time is no due time of the rule. */
 const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
 
+function againButton(schedule, run, refresh) {
+  const anew = h("input", { type: "checkbox", name: "again" });
+  const offer = h("label", { class: "choice" }, anew, "Start anew, even if that repeats steps of durable functions");
+  const body = () => {
+    anew.checked = false; // an earlier question may have been declined
+    return {
+      due: run.due,
+      revision: schedule.revision,
+      // Read when the request is sent, which is after the question.
+      get again() {
+        return anew.checked;
+      },
+    };
+  };
+  return actionButton("Run again", `/api/v1/schedules/${schedule.name}/run`, body, {
+    question: `Run ${run.due_text} again?`,
+    details: run.state === "done" ? null : offer,
+    onDone: refresh,
+  });
+}
+
 function runTable(schedule, runs, refresh) {
-  const again = (run) =>
-    actionButton(
-      "Run again",
-      `/api/v1/schedules/${schedule.name}/run`,
-      { due: run.due, revision: schedule.revision },
-      { question: `Run ${run.due_text} again?`, onDone: refresh },
-    );
+  const again = (run) => againButton(schedule, run, refresh);
   return table(
     "Newest first",
     [

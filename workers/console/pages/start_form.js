@@ -42,7 +42,12 @@ export function startForm(title, { name, like, signature, place, draft: own, giv
       ];
       if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", details))) return;
       pressed.busy = pressed.disabled = true;
-      const { id, warnings } = await change(name, "/api/v1/jobs", { name, like, args, options: queue ? { queue } : {} });
+      const { id, warnings } = await change(name, "/api/v1/jobs", {
+        name,
+        like,
+        args,
+        options: queue ? { queue } : {},
+      });
       place.discard();
       notify([`${name} is enqueued`, ...warnings].join("; "), warnings.length ? "bad" : "good");
       go(`/jobs/${id}`);
