@@ -5,12 +5,14 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.durable import DEAD, FlowKeys
-from coord.workers.jobs.job import JobId
+from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.durable import DEAD, FlowKeys, is_interrupted
+from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.results import endings
+from coord.workers.pipelines.keys import group_of
+from coord.workers.pipelines.results import PAGE_ENDINGS, endings
 from coord.workers.steward.bulk_reads import read_keys
 
 JOURNALS_AT_ONCE = 100  # each needs eight operations
@@ -24,7 +26,30 @@ async def has_journals(site: Site, pipeline: str, stage: str) -> bool:
             return True
         if ending.state is not State.DONE:
             failed.append(JobId.parse(job))
-    return bool(await awaiting_retry(site.client, site.places, failed))
+    if await awaiting_retry(site.client, site.places, failed):
+        return True
+    return bool(failed and await lost_journals(site, pipeline, stage))
+
+
+async def lost_journals(site: Site, pipeline: str, stage: str) -> list[JobId]:
+    """Return the durable jobs that had begun when 0.4.0 stopped them and deleted their journals."""
+    client, places = site.client, site.places
+    prefix = places.group_kept(group_of(pipeline, stage))
+    begun = {
+        kv.key.removeprefix(prefix).decode(): job
+        async for reply in Pages(client, prefix, ops.prefix_end(prefix), limit=PAGE_ENDINGS)
+        for kv in reply.kvs
+        if (job := decode_job(kv.value)) is not None and job.is_durable
+    }
+    if not begun:
+        return []
+    stopped = [
+        JobId.parse(name)
+        async for name, ending in endings(client, places, pipeline, stage, state=State.CANCELLED)
+        if name in begun and is_interrupted(begun[name], ending)
+    ]
+    kept = {each.id for each in await awaiting_retry(client, places, stopped)}
+    return [each for each in stopped if each not in kept]
 
 
 async def forget_stopped(

@@ -15,7 +15,7 @@ from coord.workers.pipelines import start
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs
 from coord.workers.pipelines.explanation import count_stage
-from coord.workers.pipelines.journals import has_journals
+from coord.workers.pipelines.journals import has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.retry_plan import (
     Leftovers,
@@ -82,9 +82,11 @@ async def prepare_retry(
         request = evolve(request, corrected=corrected_stages(spec, new, run, codecs))
     spec = new or spec
     counts = {name: await count_stage(site, pipeline, name, brief=True) for name in run.stages}
+    failed = (name for name, each in counts.items() if each.failures)
     left = Leftovers(
         {name: each.done for name, each in counts.items()},
         {name: each.failures for name, each in counts.items()},
+        lost={name: jobs for name in failed if (jobs := await lost_journals(site, pipeline, name))},
     )
     redone = (it.stage for it in plan_retry(spec, run, request, left) if it.action == "redo")
     durable = [name for name in redone if await has_journals(site, pipeline, name)]

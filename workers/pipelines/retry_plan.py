@@ -5,7 +5,7 @@ runs without something that a clean-up has removed. Where that cannot be told, o
 recorded steps of a durable function, the retry is refused.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Literal
 
 import msgspec
@@ -56,11 +56,13 @@ class Leftovers:
     Attributes:
         done, failures: by stage, the numbers of jobs that have succeeded, and that have not.
         durable: the stages in which durable functions have recorded steps.
+        lost: by stage, the ids of stopped durable jobs whose journals are gone.
     """
 
     done: Mapping[str, int] = field(factory=dict)
     failures: Mapping[str, int] = field(factory=dict)
     durable: Collection[str] = ()
+    lost: Mapping[str, Sequence[str]] = field(factory=dict)
 
 
 def plan_retry(
@@ -74,6 +76,9 @@ def plan_retry(
         Refused: the result could be wrong; the message names the stage and the way out.
     """
     stages = {each.name: run.stages.get(each.name, StageRun()) for each in spec.stages}
+    may_restart = bool(left.lost) and request.again and not request.stage
+    if may_restart:
+        request = evolve(request, again=False)
     _check_request(spec, run, request)
     going_on = {name for name, at in stages.items() if at.state not in STAGE_ENDED_WELL}
     going_on |= {request.stage} if left.failures.get(request.stage) else set()
@@ -101,6 +106,7 @@ def plan_retry(
         if spec.stage(name).when == "success":
             is_avoidable = name not in with_outdated(evolve(request, removed=()))
             raise _repeats_steps(spec, name, anew, is_avoidable=is_avoidable)
+    _check_journals(() if may_restart else going_on.difference(anew), left)
 
     def decided(name: str) -> StageRetry:
         if name in anew and name in opened:
@@ -171,20 +177,38 @@ def _repeats_steps(
     before = [each for each in anew if name in later_than(spec, each)]
     first = max(before, key=lambda each: len(later_than(spec, each)))
     root = "" if first == name else f" ({first}: {anew[first]})"
-    other = ". If the stages that are left need nothing of what was removed, give --nothing-removed"
+    # The way that repeats nothing comes first.
+    safe = (
+        " If the stages that are left need nothing of what was removed, give --nothing-removed "
+        "(removed=[])."
+    )
     return Refused(
         f"stage {name} would have to run anew, because {anew[name]}{root}, and its durable "
-        "functions would repeat their recorded steps; if that is safe, ask for it with "
-        f"--stage {first} --again (again=True)" + (f"{other} (removed=[])" if is_avoidable else "")
+        f"functions would repeat their recorded steps.{safe if is_avoidable else ''} If repeating "
+        f"them is safe, ask for it with --stage {first} --again (again=True)"
+    )
+
+
+def _check_journals(continued: Collection[str], left: Leftovers) -> None:
+    """Refuse to continue durable jobs that would in fact begin anew."""
+    name = min((each for each in left.lost if each in continued), default=None)
+    if name is None:
+        return
+    jobs = left.lost[name]
+    more = f" and {len(jobs) - 3} more" if len(jobs) > 3 else ""
+    raise Refused(
+        f"an older version has deleted the journals of stopped jobs of stage {name}, so they would "
+        f"repeat their steps: {', '.join(jobs[:3])}{more}. If that is safe, give --again without "
+        "--stage (again=True); all other jobs keep their results and journals"
     )
 
 
 def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
     names = [each.name for each in spec.stages]
-    for name in (
-        *([request.stage] if request.stage or request.again else ()),
-        *(request.removed or ()),
-    ):
+    if request.again and not request.stage:
+        detail = f"--again needs --stage; there are {', '.join(names)}"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    for name in (*([request.stage] if request.stage else ()), *(request.removed or ())):
         if name not in names:
             detail = f"stage {name!r}; there are {', '.join(names)}"
             raise error_from(ErrorCode.INVALID_OPTION, detail)

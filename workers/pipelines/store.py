@@ -321,6 +321,7 @@ class PipelineStore:
                 ignored; "" for all stages that did not succeed.
             again: delete the results of `stage` and of all stages that follow from it, and run them
                 anew with all their jobs. A warning is logged if unique keys would drop spawns.
+                Without `stage`, it only lets durable jobs begin anew whose journals 0.4.0 deleted.
             overlap: continue even beside another run of its schedule.
             removed: the stages whose output clean-ups have deleted, beside those in `removes`; they
                 run anew if they may be needed. An empty list says that nothing deleted is needed.

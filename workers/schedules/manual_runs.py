@@ -169,7 +169,7 @@ async def run(
         if isinstance(answer, PutReply):
             if due is None:
                 await _warn_if_no_repair(desk, known, now)
-            made = answer.key.rpartition(b"/")[2].decode()
+            made = fire.continues or answer.key.rpartition(b"/")[2].decode()
             return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
         assert isinstance(answer, RangeReply)
         standing = only(answer)
@@ -318,7 +318,7 @@ async def select_dues(
     given = _overrides(known.schedule, request.params, desk.codecs)
     repairs = Repairs(site_of(desk), known.schedule, desk.codecs, given, again=request.again)
     chosen = (each for each in records if each.state in wanted)
-    return {each.due_unix_ms: await repairs.next_run(each, Cause.BACKFILL) for each in chosen}
+    return {each.due_unix_ms: each for each in await repairs.next_runs(chosen, Cause.BACKFILL)}
 
 
 async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:

@@ -5,7 +5,7 @@ the failed pipeline is then continued by the plan of a retry. Where that is not 
 no longer known what was recorded, the request is refused, unless it asks for a repetition.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -29,6 +29,8 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.times import iso
+
+_NAMED_MAX = 10  # further due times in a refusal
 
 
 class Repairs:
@@ -66,16 +68,44 @@ class Repairs:
         if isinstance(last.id, JobId):
             raise _repeats(last, f"Continue the failed job with `coord job retry {last.id}`")
         await self._site.features.require(Feature.REPAIRS, "continuing a failed run")
-        way_out = f"Continue it with `coord pipeline retry {last.id}`"
+        retry = f"`coord pipeline retry {last.id}`"
         try:
             info = (await continuing(self._site, self._schedule, str(last.id))).run.info
         except Refused as error:
-            raise _repeats(last, f"It cannot simply be continued: {error}. {way_out}") from None
+            way_out = f"Continue it with {retry} and the options for that command ({error})"
+            raise _repeats(last, way_out) from None
         params = self._schedule.params | (record.params or {}) | self._params
         had = info.params if info else {}
         if readable_params(self._codecs, params) != readable_params(self._codecs, had):
-            raise _repeats(last, f"The failed run had other parameters, and keeps them. {way_out}")
+            way_out = (
+                f"The failed run had other parameters, and keeps them. Continue it with {retry}"
+            )
+            raise _repeats(last, way_out)
         return replace(record, continues=str(last.id))
+
+    async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
+        """Return the records for several intervals.
+
+        Raises:
+            Refused: as `next_run` does for the first one; the message also names the others.
+        """
+        records: list[Interval] = []
+        refused: list[tuple[IntervalRecord, Refused]] = []
+        for last in lasts:
+            try:
+                records.append(await self.next_run(last, cause))
+            except Refused as error:
+                refused.append((last, error))
+                if len(refused) > _NAMED_MAX:
+                    break
+        if not refused:
+            return records
+        (_, first), *others = refused
+        if not others:
+            raise first
+        named = ", ".join(f"{iso(it.due_unix_ms, it.zone)} ({it.id})" for it, _ in others)
+        more = ", and perhaps later ones" if len(others) == _NAMED_MAX else ""
+        raise Refused(f"{first}. Nothing was started. Also refused: {named}{more}", first.code)
 
     async def _has_steps(self, last: IntervalRecord) -> bool:
         """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
@@ -137,5 +167,6 @@ def _failed_params(
 def _repeats(last: IntervalRecord, way_out: str) -> Refused:
     return Refused(
         f"a new run for {iso(last.due_unix_ms, last.zone)} would repeat steps that durable "
-        f"functions have recorded. {way_out}, or ask for a repetition with --again (again=True)"
+        f"functions have recorded. {way_out}. To repeat the whole run instead, give this "
+        "request --again (again=True)"
     )

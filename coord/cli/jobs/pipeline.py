@@ -236,8 +236,6 @@ async def retry(
         coord pipeline retry ID --stage parse --dry-run
         coord pipeline retry ID --stage load --again
     """
-    if again and not stage:
-        raise click.UsageError("--again needs --stage")
     if options["removed"] and options["nothing_removed"]:
         raise click.UsageError("give only one of --removed and --nothing-removed")
     asked: dict[str, Any] = {

@@ -265,7 +265,7 @@ def test_a_failure_after_a_charge_and_a_clean_up_is_repaired_without_charging(ki
     billing = Stage("bill", listed(bill.call("ann", 1)), after=("load",))
     stages = making("load", "a"), billing, making("publish", "p", after=("bill",))
     made = night(kit, *stages, replace(TIDY, removes=("load",)), fails="p", fail_fast=False)
-    with pytest.raises(Refused, match=r"tidy has removed .* load --again .*-nothing-removed"):
+    with pytest.raises(Refused, match=r"tidy has removed .* --nothing-removed.* load --again"):
         kit.pipelines.retry(made)
     retry(kit, made, removed=[])
     assert [effects.count(each) for each in ("a", "charge ann", "p")] == [1, 1, 1]

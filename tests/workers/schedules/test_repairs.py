@@ -40,6 +40,15 @@ def bill(flow: Flow, fails: bool = False) -> None:
 
 
 @app.job
+def bill_slowly(flow: Flow) -> None:
+    def charge() -> None:
+        effects.append(f"charge {flow.run.day.day}")
+
+    flow.step(charge)
+    flow.sleep(hours=1)
+
+
+@app.job
 def load(ctx: Context, table: str = "load") -> None:
     if ctx.run.day.day in broken and table == "load":
         raise NoRetry("no file")
@@ -130,6 +139,42 @@ def test_what_a_retry_refuses_is_refused(kit: Kit, repair: Repair) -> None:
     kit.advance(hours=2)
     with pytest.raises(Refused, match=r"stage tidy has run.*--nothing-removed"):
         repair()
+
+
+def test_a_refused_backfill_names_each_night_that_needs_a_decision(kit: Kit) -> None:
+    declare(Stage("tidy", listed(load.call("tidy")), after=("load",), when="always"))
+    broken.update((1, 3))
+    kit.advance(days=2, hours=2)
+    first, _, third = (each.id for each in app.schedules.runs("s"))
+    with pytest.raises(Refused, match=rf"retry {first}.*Also refused: 2026-01-03\S+ \({third}\)$"):
+        backfill()
+
+
+@pytest.mark.parametrize("key", [None, "once"])
+def test_a_continued_run_is_answered_with_its_id(kit: Kit, key: str | None) -> None:
+    declare()
+    fail(kit)
+    failed = app.schedules.runs("s")[0].id
+    for _ in range(2 if key else 1):
+        assert app.schedules.run("s", due="2026-01-01", idempotency_key=key) == failed
+
+
+@both_ways
+def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
+    kit: Kit, repair: Repair
+) -> None:
+    stages = Stage("bill", listed(bill_slowly.call())), Stage("load", listed(load.call()))
+    app.schedule("s", "0 1 * * *", Pipeline("p", stages))
+    fail(kit)
+    failed = app.schedules.runs("s")[0].id
+    assert app.pipelines.plan_retry(failed)[0].action == "continue"
+    assert kit.client.delete("coord/flow/", prefix=True).deleted  # as 0.4.0 does at a stop
+    for attempt in (repair, lambda: app.pipelines.retry(failed)):
+        with pytest.raises(Refused, match=r"deleted the journals .* stage bill.*without --stage"):
+            attempt()
+    app.pipelines.retry(failed, again=True)
+    kit.advance(hours=2)
+    assert sorted(effects) == ["charge 1", "load 1"]
 
 
 @both_ways
