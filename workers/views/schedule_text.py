@@ -136,8 +136,8 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     yield f"rule      {rule_text(schedule.rule)}"
     yield f"          {rule_words(schedule.rule)}"
     yield f"next      {next_text(listed)}"
-    for due in listed.skips_unix_ms:
-        yield f"skips     {iso(due, zone)}"
+    for skip_unix_ms in listed.skips_unix_ms:
+        yield f"skips     {iso(skip_unix_ms, zone)}"
     if schedule.forget_after_ms:
         yield f"forgotten {span_text(schedule.forget_after_ms)} after its last run has succeeded"
     yield f"overlap   {schedule.overlap.value}{', hard' if schedule.hard_cancel else ''}"

@@ -92,7 +92,7 @@ def _closed_queue_keeps_its_slots(patch: pytest.MonkeyPatch) -> None:
         return released.Access(found.revision, released.EVERY_REVISION)
 
     patch.setattr(queue_access, "read_access", always_open)
-    patch.setattr(Revoker, "_contended", lambda _: {})
+    patch.setattr(Revoker, "_in_the_way", lambda *_: {})
 
 
 def _order_is_only_a_limit(patch: pytest.MonkeyPatch) -> None:
@@ -138,7 +138,7 @@ def _any_run_meets_its_deadline(patch: pytest.MonkeyPatch) -> None:
     ("plant", "known", "needs", "said"),
     [
         (_returned_jobs_stay_behind, 45, {"gates"}, "(?s)without a reason.*closed by gate"),
-        (_prefetched_jobs_stay_behind, 947, {"gates", "prefetch"}, "waits without a reason"),
+        (_prefetched_jobs_stay_behind, 45, {"gates", "prefetch"}, "waits without a reason"),
         (
             _parked_jobs_do_not_count,
             15,
@@ -151,8 +151,8 @@ def _any_run_meets_its_deadline(patch: pytest.MonkeyPatch) -> None:
         (_rate_binds_admissions, 4, {"rates"}, "jobs started within"),
         (_restart_needs_no_token, 4, {"rates"}, "jobs started within"),
         (_closed_queue_keeps_its_slots, 45, {"limits", "pause"}, "(?s)without a reason.*is full"),
-        (_deployment_undoes_edits, 11, {"schedules"}, "the schedule was changed to"),
-        (_edit_overwrites_a_deployment, 190, {"schedules"}, "the schedule was changed to"),
+        (_deployment_undoes_edits, 24, {"schedules"}, "the schedule was changed to"),
+        (_edit_overwrites_a_deployment, 160, {"schedules"}, "the schedule was changed to"),
         (_order_is_only_a_limit, 8, {"order"}, "is out of order"),
         (_pause_is_not_explained, 2, {"pause"}, "but is explained as"),
         (_backfill_starts_all_at_once, 1, {"schedules", "backfills"}, "overlaps"),
