@@ -16,9 +16,8 @@ from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.durable import FLOW
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
+from coord.workers.jobs.job import FLOW, Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.losses import after_losses
 from coord.workers.jobs.states import State

@@ -4,8 +4,7 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
-from coord.workers.jobs.durable import FLOW
-from coord.workers.jobs.job import Backoff, Job, JobId
+from coord.workers.jobs.job import FLOW, Backoff, Job, JobId
 from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import (
     End,
