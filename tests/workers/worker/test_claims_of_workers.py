@@ -39,6 +39,17 @@ async def test_a_worker_claims_no_more_long_jobs_than_it_has_slots(
 
 
 @in_loop
+async def test_free_slots_are_used_beside_a_job_that_has_waited_for_its_record(
+    app: str, store: JobStore, tmp_path: Path
+) -> None:
+    async with working(store.client, app, slots=2):
+        last_attempt = Job("hang", {"started": str(tmp_path / "pid")}, attempts_max=1)
+        await store.enqueue("default", last_attempt)
+        await shows(store, "hanging")
+        assert (await ended(store, Job("noop"))).state is State.DONE
+
+
+@in_loop
 async def test_queues_are_served_in_the_order_given(app: str, store: JobStore) -> None:
     late = [await store.enqueue("b", Job("double", {"number": n})) for n in range(3)]
     soon = [await store.enqueue("a", Job("double", {"number": n})) for n in range(3)]
