@@ -20,6 +20,8 @@ async def with_each(items: Sequence[T], work: Callable[[T], Awaitable[R]]) -> li
     results: list[R] = []
     for start in range(0, len(items), AT_ONCE):
         begun = [asyncio.ensure_future(work(item)) for item in items[start : start + AT_ONCE]]
+        for each in begun:  # only one of their errors is raised, and none after a cancellation
+            each.add_done_callback(lambda task: task.cancelled() or task.exception())
         await asyncio.wait(begun)
         results += [each.result() for each in begun]
     return results

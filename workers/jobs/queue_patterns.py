@@ -118,7 +118,9 @@ async def queues_with(
         keys = first_keys(client, places, low, ops.prefix_end(prefix), parts, revision)
         return [queue async for queue, _ in keys]
 
-    return list(dict.fromkeys(chain.from_iterable(await with_each(list(entries), search))))
+    entries = list(entries)
+    found = [await search(entries[0])] if len(entries) == 1 else await with_each(entries, search)
+    return list(dict.fromkeys(chain.from_iterable(found)))
 
 
 def _next_start(places: KeyLayout, key: bytes, parts: Sequence[bytes], found: str | None) -> bytes:

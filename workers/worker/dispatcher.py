@@ -52,7 +52,7 @@ class Dispatcher:
         Args:
             is_in_doubt: tells whether the claims may have ended.
             settle: sends the verdict on a job that will not start here.
-            on_slots_freed: called when the jobs of a batch begin to share one slot.
+            on_slots_freed: called when more may be claimed: fewer jobs wait, or some share a slot.
         """
         self.backlog: deque[HeldJob] = deque()
         """Oldest first. The jobs of batch functions wait in the gatherer instead."""
@@ -159,7 +159,10 @@ class Dispatcher:
             if self._stops.has_checked:
                 # After a pause of this process, their pipelines may have stopped unnoticed.
                 self._return([held for held in self._waiting_too_long() if held.stage is not None])
+            waiting = len(self.backlog)
             self._dispatch_backlog()
+            if len(self.backlog) < waiting:
+                self._on_slots_freed()
 
     def put_back(self, held: HeldJob) -> None:
         """Return a job to its queue; one that few workers can run is left to those again."""

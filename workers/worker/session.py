@@ -416,7 +416,6 @@ class WorkerSession:
 
     def _on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
         self._dispatcher.on_recorded(results)
-        self._claimer.update_soon()  # nothing was claimed while these jobs waited in the backlog
 
     def _record_losses(self, held: HeldJob, unstarted: int) -> None:
         held.record_losses(unstarted)
