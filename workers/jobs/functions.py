@@ -17,6 +17,7 @@ from coord.workers.jobs.encoded import MARK, SEAL, codecs_text
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import KeyLayout
 
+BAD_ARGUMENTS = "bad arguments"  # begins the fault of a job whose function is known
 VERSION = 1
 _HASH_CHARS = 16
 
@@ -132,8 +133,8 @@ class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         if parameters is None:
             return f"no job function named {name!r}"
         if fault := parameters.fault(args):
-            return f"bad arguments: {name}: {fault}"
-        return f"bad arguments: {name}: refused before" if parameters.types in refused else ""
+            return f"{BAD_ARGUMENTS}: {name}: {fault}"
+        return f"{BAD_ARGUMENTS}: {name}: refused before" if parameters.types in refused else ""
 
 
 def wanted_by(job: Job, refused: Collection[str] = (), why: str = "") -> Wanted:

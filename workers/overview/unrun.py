@@ -8,7 +8,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.paging import read_each
-from coord.workers.jobs.functions import Wanted, wanted_by
+from coord.workers.jobs.functions import BAD_ARGUMENTS, Wanted, wanted_by
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -42,8 +42,13 @@ class Unrun:
     @property
     def text(self) -> str:
         """The finding as text."""
-        waits = f"{self.jobs} of them wait" if self.jobs else "each job of it will wait"
-        return f"{unrun_text(self.name, self.why)}; {waits}"
+        if self.jobs:
+            effect = f"{self.jobs} of them wait"
+        elif self.why.startswith(BAD_ARGUMENTS):  # they wait only if the application checked them
+            effect = "each job of it will fail, or wait for a worker that accepts it"
+        else:
+            effect = "each job of it will wait"
+        return f"{unrun_text(self.name, self.why)}; {effect}"
 
 
 async def find_unrunnable(
@@ -85,9 +90,16 @@ def _scheduled(schedules: Iterable[Listed], living: Sequence[WorkerFunctions]) -
 
     for listed in schedules:
         schedule = listed.schedule
-        for queue, job in () if schedule.paused else schedule.kinds_of_jobs:
+        for queue, job in schedule.kinds_of_jobs if _will_start(listed) else ():
             if why := fault(queue, wanted_by(job)):
                 yield Unrun(f"schedule {schedule.name}", job.name, why)
+
+
+def _will_start(listed: Listed) -> bool:
+    """Tell whether a schedule will start another run by itself."""
+    state = listed.state
+    is_owing = bool(state.owed or state.buffered_unix_ms or state.is_backfilling)
+    return not listed.schedule.paused and (listed.next_unix_ms is not None or is_owing)
 
 
 add_old_names(__name__)

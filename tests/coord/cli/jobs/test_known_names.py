@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from coord.cli.exits import ExitCode
-from coord.workers import App
+from coord.workers import App, Once, Schedule
 from coord.workers.jobs.functions import (
     KnownFunctions,
     Parameters,
@@ -17,7 +17,10 @@ from coord.workers.jobs.functions import (
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import announce_left
-from coord.workers.worker_registry import WorkerEntry
+from coord.workers.overview.unrun import find_unrunnable
+from coord.workers.schedules.schedule import ScheduleState
+from coord.workers.schedules.store import Listed
+from coord.workers.worker_registry import WorkerEntry, living_workers
 
 KNOWN = KnownFunctions(functions={"send": Parameters(("to",))})
 
@@ -125,3 +128,26 @@ def test_the_doctor_names_what_nobody_runs(coord_command: Any) -> None:
     asyncio.run(left())
     said = coord_command("doctor").stdout
     assert "no living worker runs added (no job function named 'added'); 1 of them wait" in said
+
+
+def test_only_schedules_that_will_start_a_job_are_unrunnable(coord_command: Any) -> None:
+    lives(coord_command)
+    store = coord_command.store
+
+    def listed(name: str, job: Job, next_unix_ms: int | None, waiting: int = 0) -> Listed:
+        state = ScheduleState(0, buffered_unix_ms=waiting)
+        return Listed(Schedule(name, job, Once(1), "mail"), 1, state, next_unix_ms)
+
+    schedules = [
+        listed("coming", Job("added"), 1),
+        listed("over", Job("added"), None),
+        listed("owing", Job("added"), None, waiting=1),
+        listed("misfit", Job("send", {"too": "a"}), 1),
+    ]
+    workers = asyncio.run(living_workers(store.client, store.places))
+    found = asyncio.run(find_unrunnable(store, workers, (), schedules))
+    assert {each.about: each.text.partition("each job of it ")[2] for each in found} == {
+        "schedule coming": "will wait",
+        "schedule owing": "will wait",
+        "schedule misfit": "will fail, or wait for a worker that accepts it",
+    }
