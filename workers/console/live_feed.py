@@ -160,7 +160,7 @@ class LiveFeed:
             except (CoordError, TimeoutError) as error:
                 code = error.code if isinstance(error, CoordError) else None
                 if code is not ErrorCode.COMPACTED:
-                    why = str(error) or "the cluster does not answer"
+                    why = str(error) or "request timed out"
                     topic.notify(lost=why, log_in=code in LOG_IN)
                 await asyncio.sleep(INTERVAL_S)
 

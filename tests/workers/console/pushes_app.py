@@ -40,6 +40,11 @@ async def push(
     return f"{text} to {audience}"
 
 
+@app.job(name="reward", queue="push")
+async def reward(coupon: Coupon) -> str:
+    return coupon.code
+
+
 @app.job(name="export", queue="push")
 async def export() -> None:
     print("row 1 is exported")  # noqa: T201

@@ -76,6 +76,51 @@ def test_the_form_shows_defaults_bounds_and_descriptions_but_no_secret(shop, pag
     page.wait_for("form button", "Create")
 
 
+def test_a_missing_member_is_named_and_the_message_leaves_the_button_free(shop, page):
+    page.open(f"{shop.address}/schedules/new?blank")
+    page.choose("[name=job]", "reward")
+    page.wait_for("[name='args.coupon.code']")
+    page.click("form button", "Create")
+    page.wait_for("#message", "`code`")
+    assert page.run(
+        "return document.querySelector('#message p').getBoundingClientRect().bottom"
+        " < document.querySelector('main form').getBoundingClientRect().top + scrollY"
+    )
+    page.type("[name='args.coupon.code']", "NY")
+    page.click("form button", "Create")
+    page.wait_for("dialog tr", "Coupon › code")
+
+
+def test_questions_name_the_title_and_the_second(shop, page):
+    do(shop, lambda it: it.set(offer("exact", Cron("20 0 9 1 1 *"), title="Frühstück")))
+    page.open(f"{shop.address}/schedules/exact")
+    for button, text in (("Skip the next one", "09:00:20"), ("Run now", "“Frühstück” (exact)")):
+        page.click("button", button)
+        page.wait_for("dialog", text)
+        page.click("dialog button", "No, leave it")
+
+
+def test_a_preview_without_an_answer_is_not_maybe_done(shop, page):
+    do(shop, lambda it: it.set(offer("unanswered")))
+    page.open(f"{shop.address}/schedules/unanswered")
+    page.type("[name=title]", "Entwurf")
+    page.run("window.fetch = () => Promise.reject(new TypeError())")
+    page.wait_for("#live", "does not answer")  # the red bar must leave the button free
+    page.click("form button", "Save")
+    page.wait_for("#message", "Not done for “Entwurf” (unanswered)")
+
+
+def test_the_busiest_queues_are_those_with_work_now(served, page):
+    async def fill(jobs):
+        for number in range(6):
+            await jobs.enqueue(f"a{number}", Job("push", due_unix_ms=4_102_444_800_000))
+        await jobs.enqueue("zz", Job("push"))
+
+    served.do(fill)
+    page.open(served.address)
+    page.wait_for("tbody tr:first-child[data-key=zz]")
+
+
 def test_a_job_is_started_in_its_declared_queue(shop, page):
     page.open(f"{shop.address}/functions/push")
     page.click("summary", "Start a job")
@@ -163,6 +208,7 @@ def test_many_pushes_are_found_paged_and_paused(served, page):
     page.click("button", "Select all 115")
     page.wait_for(".bulk", "115 selected")
     page.click(".bulk button:nth-last-child(3)", "Pause")
+    page.wait_for("dialog", "“每周优惠 0” (p000)")
     page.click("dialog button", "Pause")
     page.wait_for("#message", "Pause: done for 115 schedules")
     assert [each.schedule.paused for each in do(served, lambda it: it.list())] == [

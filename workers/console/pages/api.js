@@ -87,6 +87,9 @@ export async function post(path, body = {}) {
   }
 }
 
+/** For `catch` after a request that changes nothing, such as a preview: it cannot be "maybe done". */
+export const withoutEffect = (error) => Promise.reject(Object.assign(error, { outcome: "not done" }));
+
 async function send(path, body) {
   const { token } = await getSession();
   const headers = { "content-type": "application/json", "x-coord-token": token };

@@ -121,8 +121,28 @@ function defaultText(schema) {
   return (kindOf(schema).textOf ?? valueText)(schema.default);
 }
 
-/** What turns the values of an argument into texts for people. */
-export const wordsFor = (schema, name) => kindOf(unwrapped(schema?.properties[name] ?? {})).textOf ?? valueText;
+/** The arguments with an empty object for each required model that is absent, as the form shows it. */
+export function withModels(schema, args) {
+  const models = membersOf(schema ?? {}).filter(
+    ({ name, schema, required }) =>
+      schema.properties && (args[name] === undefined ? required : isObject(args[name]) && !isEncoded(args[name])),
+  );
+  return {
+    ...args,
+    ...Object.fromEntries(models.map(({ name, schema }) => [name, withModels(schema, args[name] ?? {})])),
+  };
+}
+
+/** The change of an argument as [path, before, after, words]; that of a model has one for each changed member. */
+export function changedMembers(schema, name, before, after, prefix = "") {
+  const own = unwrapped(schema?.properties[name] ?? {});
+  const hasMembers = (value) => isObject(value) && !isEncoded(value);
+  const isModel = own.properties && hasMembers(after) && (before == null || hasMembers(before));
+  const members = (isModel ? Object.keys({ ...before, ...after }) : [])
+    .filter((each) => toJson(before?.[each]) !== toJson(after[each]))
+    .flatMap((each) => changedMembers(own, each, before?.[each], after[each], `${prefix}${name}.`));
+  return members.length ? members : [[prefix + name, before, after, kindOf(own).textOf ?? valueText]];
+}
 
 /** The arguments that are left out, as [label, text of their default]. */
 export function defaultsLeft(schema, args, prefix = "") {

@@ -98,7 +98,7 @@ function busiestQueues(queues) {
       h("code", null, "coord job submit"),
       " or from a program.",
     );
-  const weight = (queue) => queue.ready + queue.held + queue.later + queue.parked + queue.dead;
+  const present = (queue) => queue.ready + queue.held + queue.parked + queue.dead;
   const closed = ({ shut }) => Object.keys(shut).length > 0 && badge("pause" in shut ? "paused" : "shut");
   return table(
     "The busiest queues",
@@ -113,7 +113,7 @@ function busiestQueues(queues) {
         "number",
       ],
     ],
-    queues.toSorted((a, b) => weight(b) - weight(a)).slice(0, QUEUES_SHOWN),
+    queues.toSorted((a, b) => present(b) - present(a) || b.later - a.later).slice(0, QUEUES_SHOWN),
   );
 }
 

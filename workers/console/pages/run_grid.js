@@ -1,6 +1,6 @@
 // The runs of a schedule as a grid of days by stages, and the form that runs some of the days again.
 
-import { isAllowed, post } from "./api.js";
+import { isAllowed, post, withoutEffect } from "./api.js";
 import { actionButton, askToConfirm, change, subjectOf, errorText, notify } from "./components.js";
 import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
 import { formValues, h } from "./dom.js";
@@ -178,7 +178,7 @@ function backfillForm(path, revision, today, choose, refresh) {
     const period = { first, last: last || null, failed: only.includes("failed"), missing: only.includes("missing") };
     const body = { ...period, max_running: max_running ? Number(max_running) : null };
     try {
-      const { dues, text } = await post(`${path}/plan`, period);
+      const { dues, text } = await post(`${path}/plan`, period).catch(withoutEffect);
       if (!dues.length) notify("This period has no such due time.", "bad");
       else if (
         await askToConfirm(

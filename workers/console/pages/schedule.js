@@ -1,7 +1,7 @@
 // One schedule: its form, which shows the due times while the user edits, its runs, and its history.
 
-import { allowedNames, get, isAllowed, post } from "./api.js";
-import { defaultsLeft } from "./argument_fields.js";
+import { allowedNames, get, isAllowed, post, withoutEffect } from "./api.js";
+import { defaultsLeft, withModels } from "./argument_fields.js";
 import { h } from "./dom.js";
 import {
   absoluteTime,
@@ -216,7 +216,7 @@ export function view(data, route, tools) {
 function skipButton(data, refresh) {
   const [next, subject] = [data.next[0], nameOf(data)];
   if (!next || data.paused) return null;
-  const when = `${formatDay(next.there.slice(0, 10))} ${next.there.slice(11, 16)} (${next.zone})`;
+  const when = `${formatDay(next.there.slice(0, 10))} ${next.there.slice(11, 19).replace(/:00$/, "")} (${next.zone})`;
   const options = {
     question: `Skip ${subject} on ${when}?`,
     done: `${when} is skipped for ${subject}`,
@@ -310,7 +310,7 @@ async function save({ refresh, go }) {
 
 /** Show before and after; return the options of the edit and the warnings, or null unless the person agrees. */
 async function confirmed(current, name, subject, body) {
-  const preview = await post(`${apiPath({ name })}/preview`, body);
+  const preview = await post(`${apiPath({ name })}/preview`, body).catch(withoutEffect);
   const { schedule, fields, kind } = current;
   if (!preview.changes.length) {
     notify("Nothing has changed.");
@@ -318,7 +318,9 @@ async function confirmed(current, name, subject, body) {
   }
   if (kind === "now") preview.after = { rule_words: "Once, now" };
   const defaults =
-    schedule.isNew || body.settings.job ? defaultsLeft(derived.signature.schema, parseObject(fields.args)) : [];
+    schedule.isNew || body.settings.job
+      ? defaultsLeft(derived.signature.schema, body.settings.job ? body.settings.args : parseObject(fields.args))
+      : [];
   const later = preview.repeats_in && h("input", { type: "checkbox", name: "next_period", checked: true });
   const period = preview.repeats_in === "day" ? "today" : `this ${preview.repeats_in}`;
   const offer =
@@ -328,12 +330,19 @@ async function confirmed(current, name, subject, body) {
   return { seen: preview.warnings, nextPeriod: later ? later.checked : false };
 }
 
+/** What a draft sends. A new function gets all its arguments, also the models of which no field was touched. */
+function changesOf(current) {
+  const { settings, unset } = current.changes();
+  if (settings.job && derived.job === settings.job) settings.args = withModels(derived.signature.schema, settings.args);
+  return { settings, unset };
+}
+
 async function create(current, name, subject) {
   const { like } = current.schedule;
-  const { settings, unset } = current.changes();
+  const { settings, unset } = changesOf(current);
   const body = async () => {
     const now = current.kind === "now" && {
-      at: new Date((await get("/api/v1/signature")).now_unix_ms + NOW_MS).toISOString(),
+      at: new Date((await get("/api/v1/signature").catch(withoutEffect)).now_unix_ms + NOW_MS).toISOString(),
     };
     return {
       settings: { ...settings, ...now, ...(like && { paused: false }) },
@@ -347,7 +356,7 @@ async function create(current, name, subject) {
 
 /** Each request names the revision that the edits apply to. If there is a later one, they are applied to that. */
 async function edit(current, name, subject) {
-  const body = () => ({ ...current.changes(), why: current.fields.why, revision: current.schedule.revision });
+  const body = () => ({ ...changesOf(current), why: current.fields.why, revision: current.schedule.revision });
   let agreed = null;
   for (let attempt = 1; ; attempt++) {
     try {
@@ -375,7 +384,10 @@ function discard(show) {
 /** The question before a run, which uses the stored schedule and not the form. */
 function runQuestion(data) {
   const args = data.pipeline ? "" : ` with ${displayJson(data.job.args).slice(0, 300)}`;
-  return `Run ${data.runs}${args} now?${isUnsaved() ? " Your changes in the form are not saved, and do not apply." : ""}`;
+  const question = data.title
+    ? `Run ${nameOf(data)} now? It starts ${data.runs}${args}.`
+    : `Run ${data.runs}${args} now?`;
+  return `${question}${isUnsaved() ? " Your changes in the form are not saved, and do not apply." : ""}`;
 }
 
 /** How the schedule differs from the code or file that declares it. */

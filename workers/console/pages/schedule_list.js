@@ -31,13 +31,24 @@ const ACTIONS = {
   remove: ["Remove", "They can be restored one by one."],
 };
 const selected = new Set(); // also on other pages of the list
+const titles = new Map(); // of the schedules that have been read, by name
 let isBusy = false;
 
-export const enter = () => selected.clear();
+export function enter() {
+  selected.clear();
+  titles.clear();
+}
 
 const filtersOf = (query) =>
   Object.fromEntries([...query].filter(([name, value]) => value && ["search", "paused"].includes(name)));
-const readPage = (query, more) => get(`/api/v1/schedules?${new URLSearchParams({ ...filtersOf(query), ...more })}`);
+
+async function readPage(query, more) {
+  const page = await get(`/api/v1/schedules?${new URLSearchParams({ ...filtersOf(query), ...more })}`);
+  for (const { name, title } of page.schedules) titles.set(name, title);
+  return page;
+}
+
+const titled = (name) => nameOf({ name, title: titles.get(name) });
 
 export async function loadList(query) {
   const page = await readPage(query, { after: query.get("after") ?? "" });
@@ -207,8 +218,9 @@ async function selectAll(query) {
 /** Those that were changed leave the selection, so the rest can be tried again. */
 async function actOnMany(action) {
   const [names, [label, remark]] = [[...selected], ACTIONS[action]];
-  const subject = names.length === 1 ? `schedule ${names[0]}` : plural(names.length, "schedule");
-  const listed = `${names.slice(0, NAMES_SHOWN).join(", ")}${names.length > NAMES_SHOWN ? " and others" : ""}. ${remark}`;
+  const subject = names.length === 1 ? titled(names[0]) : plural(names.length, "schedule");
+  const shown = names.slice(0, NAMES_SHOWN).map((name) => (titles.get(name) ? titled(name) : name));
+  const listed = `${shown.join(", ")}${names.length > NAMES_SHOWN ? " and others" : ""}. ${remark}`;
   const until = action === "until" && (await askUntil(subject, "the time zone of each schedule"));
   if (action === "until" ? !until : !(await askToConfirm(`${label}: ${subject}?`, label, h("p", null, listed)))) return;
   const [request, failed, verb] = [until ? { action: "pause", until } : { action }, [], label.replace("…", " then")];
@@ -219,7 +231,7 @@ async function actOnMany(action) {
       const answer = await change(subject, "/api/v1/bulk/schedules", { ...request, names: some });
       for (const name of answer.done) selected.delete(name);
       failed.push(
-        ...answer.failed.map(({ name, error, outcome }) => errorText({ outcome, message: error }, `schedule ${name}`)),
+        ...answer.failed.map(({ name, error, outcome }) => errorText({ outcome, message: error }, titled(name))),
       );
       done += answer.done.length;
       notify(`${verb}: ${formatNumber(done)} of ${subject} so far`, "waits");

@@ -1,6 +1,6 @@
 // What a schedule would be if its draft were saved, as the console has worked it out.
 
-import { labelOf, valueText, wordsFor } from "./argument_fields.js";
+import { changedMembers, labelOf, valueText } from "./argument_fields.js";
 import { formatDay, monthCalendar, timesText } from "./dates.js";
 import { h } from "./dom.js";
 import { formatClock, formatDuration, formatWeekday, zone } from "./format.js";
@@ -38,13 +38,16 @@ export function scheduleMonth(preview, past, isPaused, show) {
 export function comparison({ before, after, changes, warnings }, settings, isPaused, schema, defaults) {
   const row = (label, old, fresh) =>
     h("tr", null, h("th", { scope: "row" }, label), before && h("td", null, old), h("td", { class: "after" }, fresh));
+  const changeRow = ([path, old, fresh, words]) => {
+    const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
+    return row(labelOf(path), text(old), text(fresh));
+  };
   const change = ({ setting, before: old, after: stored }) => {
     const [group, ...name] = setting.split(".");
     const sent = settings[group]?.[name.join(".")];
     const fresh = isEncoded(stored) && sent !== undefined ? sent : stored;
-    const words = WORDS[setting] ?? (group === "args" ? wordsFor(schema, name.join(".")) : valueText);
-    const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
-    return row(labelOf(setting.replace(/^args\.|_ms$/g, "")), text(old), text(fresh));
+    if (group === "args") return changedMembers(schema, name.join("."), old, fresh).map(changeRow);
+    return changeRow([setting.replace(/_ms$/, ""), old, fresh, WORDS[setting] ?? valueText]);
   };
   const isMoved = toJson(before) !== toJson(after) || changes.some((each) => IN_RULE_WORDS.includes(each.setting));
   return [

@@ -1,7 +1,7 @@
 // The form that enqueues a job, or a copy of one.
 
 import { isAllowed } from "./api.js";
-import { argumentFields, defaultsLeft } from "./argument_fields.js";
+import { argumentFields, defaultsLeft, withModels } from "./argument_fields.js";
 import { formValues, h } from "./dom.js";
 import { askToConfirm, change, errorText, facts, jsonText, notify } from "./components.js";
 import { draftPlace } from "./drafts.js";
@@ -35,7 +35,7 @@ export function startForm(title, { name, like, signature, place, draft: own, giv
       pressed = event.currentTarget.querySelector("button.strong");
     try {
       for (const { fault } of draft.typed.args.values()) if (fault) throw new Error(fault);
-      const args = parseObject(draft.fields.args.trim());
+      const args = withModels(signature?.schema, parseObject(draft.fields.args.trim()));
       const details = [
         jsonText(args),
         facts(["Queue", queue || signature?.queue], ...defaultsLeft(signature?.schema, args)),
