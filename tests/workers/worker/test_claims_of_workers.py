@@ -15,6 +15,8 @@ from coord.workers.jobs.job import Backoff, Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
+from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.session import WorkerSession
 from coord.workers.worker.shutdown import Urgency
 
 pytestmark = pytest.mark.integration
@@ -40,9 +42,18 @@ async def test_a_worker_claims_no_more_long_jobs_than_it_has_slots(
 
 @in_loop
 async def test_free_slots_are_used_beside_a_job_that_has_waited_for_its_record(
-    app: str, store: JobStore, tmp_path: Path
+    app: str, store: JobStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with working(store.client, app, slots=2):
+    on_recorded = WorkerSession._on_recorded
+
+    def answer_late(session: WorkerSession, results: list[tuple[HeldJob, bool]]) -> None:
+        """As over a network: the worker has told its room before the record is answered."""
+        asyncio.get_running_loop().call_later(0.05, on_recorded, session, results)
+
+    monkeypatch.setattr(WorkerSession, "_on_recorded", answer_late)
+    async with working(store.client, app, slots=2) as worker:
+        while sum(child.is_ready for child in worker._pool._children) < 2:
+            await ended(store, Job("noop"))  # a child that starts later would renew the claim
         last_attempt = Job("hang", {"started": str(tmp_path / "pid")}, attempts_max=1)
         await store.enqueue("default", last_attempt)
         await shows(store, "hanging")
