@@ -23,7 +23,7 @@ def test_the_overview_leads_to_the_causes_and_one_is_decided(served: Served, pag
     page.click(".need button", "Follow the code")
     page.wait_for("dialog", "in all queues")
     page.click("dialog button", "Follow the code")
-    page.wait_for("#message", "Follow the code: 2 jobs continue")
+    page.wait_for("#message", "Follow the code: 2 jobs of order continue")
     counts = served.do(lambda jobs: jobs.counts("default"))
     assert (counts[State.READY], counts[State.LATER]) == (2, 1)
     assert page.complaints() == []
