@@ -5,6 +5,14 @@ from coord.workers import App, Limit
 
 app = App()
 job = app.job(name="work", limits=("tenant.{tenant}",) if LOAD.tenants else ())(work)
+
+
+@app.job(name="hold", queue=LOAD.queue_names[0])
+def hold(tenant: int, since_s: float, seconds: float | None) -> int:
+    """The jobs that fill the slots at the start. Workers would take `work` for a long job."""
+    return work(tenant, since_s, seconds)
+
+
 _ON_QUEUE = {queue: job.options(queue=queue) for queue in LOAD.queue_names}
 
 
@@ -22,7 +30,9 @@ def worker_command(name: str) -> list[str]:
 
 
 def send(calls: list[Call]) -> None:
-    if len(calls) == 1:
+    if calls[0].seconds is None:
+        app.enqueue_many([hold.call(*call[1:]) for call in calls])
+    elif len(calls) == 1:
         _ON_QUEUE[calls[0].queue].enqueue(*calls[0][1:])
     else:
         app.enqueue_many([_ON_QUEUE[call.queue].call(*call[1:]) for call in calls])

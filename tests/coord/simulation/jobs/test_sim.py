@@ -59,12 +59,9 @@ def test_a_seed_is_about_one_or_two_plays_and_about_those_asked_for() -> None:
     assert {part.name for seed in range(5) for part in parts_of(seed, ["jobs"])} == {"jobs"}
 
 
-def _first_failure(name: str, seeds: int, first: int = 0) -> str:
-    for seed in range(first, first + seeds):
-        failure = run_seed(seed, [name]).failure
-        if failure:
-            return failure
-    return ""
+def _is_found(said: str, name: str, seeds: int, first: int = 0) -> bool:
+    """Tell whether a seed shows a planted mistake so; others may show it in another way."""
+    return any(said in run_seed(seed, [name]).failure for seed in range(first, first + seeds))
 
 
 @pytest.mark.long
@@ -83,7 +80,7 @@ def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.M
     honest_supply = claim_waits.ClaimWaits._supply
     monkeypatch.setattr(claim_waits, "claiming", claim)
     monkeypatch.setattr(claim_waits.ClaimWaits, "_supply", supply)
-    assert "claimed while shut" in _first_failure("gated jobs", 8)
+    assert _is_found("claimed while shut", "gated jobs", 8)
 
 
 @pytest.mark.long
@@ -106,14 +103,14 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(
         campaign, "draw_run", lambda seed, parts: campaign.Run(swarm, cuts, manners, parts)
     )
-    assert "Violation: revision" in _first_failure("jobs", 12, first=1)
+    assert _is_found("Violation: revision", "jobs", 12, first=1)
 
 
 @pytest.mark.long
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     for counting in ("promise", "occupy"):
         monkeypatch.setattr(Usage, counting, lambda *_: None)
-    assert "one too many under" in _first_failure("limited jobs", 8)
+    assert _is_found("one too many under", "limited jobs", 8)
 
 
 @pytest.mark.long
@@ -124,7 +121,7 @@ def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -
         honest(self, SkewedTimer(timer, 2_000))
 
     monkeypatch.setattr(DueChore, "__init__", hurry)
-    assert "in line at" in _first_failure("jobs", 8)
+    assert _is_found("in line at", "jobs", 8)
 
 
 @pytest.mark.long
@@ -135,7 +132,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
         """Look when something happens only."""
 
     monkeypatch.setattr(WorkQueue, "call_at", forget)
-    assert "still wait" in _first_failure("limited jobs", 12)
+    assert _is_found("still wait", "limited jobs", 12)
 
 
 @pytest.mark.long
@@ -152,7 +149,7 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
                 continue
 
     monkeypatch.setattr(coord.workers.jobs.enqueue, "enqueue", repeat)
-    assert "was made twice" in _first_failure("jobs", 20)
+    assert _is_found("was made twice", "jobs", 20)
 
 
 @pytest.mark.long
@@ -193,4 +190,4 @@ def test_a_mistake_in_durable_functions_is_noticed(
     monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str, seed: int
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
-    assert said in _first_failure("durable functions", 30, first=seed)
+    assert _is_found(said, "durable functions", 30, first=seed)
