@@ -5,6 +5,7 @@ arguments checked. The application answers if it is at hand, and otherwise what 
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
@@ -18,7 +19,7 @@ from coord.workers.app.function import JobType
 from coord.workers.app.published import options_from, signature_from
 from coord.workers.app.rounding import leaves, rounded_numbers, rounding_warning
 from coord.workers.app.runnable import Runnable
-from coord.workers.app.schema_check import schema_fault
+from coord.workers.app.schema_check import ignored_fields, schema_fault
 from coord.workers.app.schemas import Schema, schema_of
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
@@ -28,6 +29,8 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.options import JobOptions
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.worker_registry import knowing_workers
+
+_IGNORED_SHOWN = 5
 
 
 class Application(Protocol):
@@ -178,6 +181,7 @@ class Catalog:
             raise BadArguments(f"{name} requires encryption; name its application with -A")
         for arg, value in args.items():
             self._check_digits(name, found, arg, value, value)
+        self._warn_of_ignored(name, args)
         why = "this user may not read it" if self.is_hidden else "no worker has declared it yet"
         unknown = f"{why}, so it gets default options and is not checked"
         if warning := unknown if found is None else found.warning(args):
@@ -193,6 +197,15 @@ class Catalog:
                 self.warnings.add(
                     f"parameter {name!r}: {rounding_warning(self._rounded[min(numbers)])}"
                 )
+
+    def _warn_of_ignored(self, name: str, args: Mapping[str, object]) -> None:
+        if nested := {arg: value for arg, value in args.items() if isinstance(value, dict | list)}:
+            schemas = (self.schema(name) or {}).get("properties", {})
+            for arg, value in nested.items():
+                for path in islice(ignored_fields(schemas.get(arg), value), _IGNORED_SHOWN):
+                    self.warnings.add(
+                        f"job {name}: {arg} has no field {path!r:.100}; it is ignored"
+                    )
 
     def _rounded_in(self, parsed: object) -> set[float]:
         floats = (each for each in leaves(parsed) if type(each) is float)

@@ -34,6 +34,26 @@ def schema_fault(schema: Schema, value: object) -> str:
     return "" if schema.get(UNCHECKED) else next(_faults(schema, value), "")
 
 
+def ignored_fields(schema: object, value: object) -> Iterator[str]:
+    """Yield the paths of the fields that a model does not have, and would drop in silence."""
+    if not isinstance(schema, dict) or schema.get(UNCHECKED):
+        return
+    if choices := schema.get("anyOf") or schema.get("oneOf"):
+        fitting = (each for each in choices if not schema_fault(each, value))
+        yield from min((list(ignored_fields(each, value)) for each in fitting), key=len, default=())
+    elif isinstance(value, list):
+        for item in value:
+            yield from ignored_fields(schema.get("items"), item)
+    elif isinstance(value, dict):
+        properties, others = schema.get("properties"), schema.get("additionalProperties")
+        for name, inner in value.items():
+            if properties and name not in properties and others is None:
+                yield str(name)
+            else:
+                within = ignored_fields((properties or {}).get(name, others), inner)
+                yield from (f"{name}.{path}" for path in within)
+
+
 def _faults(schema: Schema, value: object) -> Iterator[str]:
     if choices := schema.get("anyOf") or schema.get("oneOf"):
         faults = [schema_fault(each, value) for each in choices]

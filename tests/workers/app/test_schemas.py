@@ -145,3 +145,35 @@ def test_the_published_schema_refuses_what_the_function_refuses(
                 catalog.call("push", args, {})
         else:
             assert catalog.call("push", args, {}).args == args
+
+
+class _Button(pydantic.BaseModel):  # type: ignore[name-defined,misc]
+    label: str = ""
+
+
+class _Note(pydantic.BaseModel):  # type: ignore[name-defined,misc]
+    audience: str = "all"
+    buttons: list[_Button] | None = None
+    extras: dict[str, int] | None = None
+
+
+@pytest.mark.parametrize(
+    ("note", "ignored"),
+    [
+        ({"audience": "test", "buttons": None, "extras": {"any": 1}}, []),
+        ({"audiense": "test"}, ["audiense"]),
+        ({"buttons": [{"label": "a"}, {"lable": "b"}]}, ["buttons.lable"]),
+    ],
+)
+def test_a_field_that_a_model_would_ignore_gets_a_warning(note, ignored):
+    app = App()
+
+    @app.job(name="send")
+    def send(note: _Note) -> None:
+        pass
+
+    catalog = Catalog(app)
+    catalog.call("send", {"note": note}, {})
+    assert catalog.warnings == {
+        f"job send: note has no field {it!r}; it is ignored" for it in ignored
+    }
