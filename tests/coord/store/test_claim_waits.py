@@ -2,6 +2,8 @@
 
 import random
 from collections import Counter
+from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -23,7 +25,8 @@ def sources(*ranks):
 
 class World:
     def __init__(self):
-        self.cluster, self.waits = LocalCluster(), ClaimWaits()
+        self.cluster: Any = LocalCluster()
+        self.waits = ClaimWaits()
         self.store = self.cluster.store
         self.lease = self.cluster.write(LeaseGrant(60_000)).lease
 
@@ -90,7 +93,7 @@ def test_a_folder_has_the_rank_of_its_longest_match(world):
 @pytest.mark.parametrize("room", [1, 2, 4, 7])
 def test_the_folders_of_one_rank_get_equal_shares_in_the_long_run(world, room):
     world.put(ta=100, tb=100, tc=100)
-    total = Counter()
+    total: Counter[str] = Counter()
     for _ in range(12):
         total.update(world.claim("t", room=room))
     assert set(total.values()) == {4 * room}
@@ -216,12 +219,12 @@ def test_the_work_for_a_key_depends_neither_on_folders_nor_on_waiting_claims(mon
         for claimer in range(claimers):
             world.wait(claimer, *names)
         world.serve()
-        calls, count = [], world.store.count
-        monkeypatch.setattr(world.store, "count", lambda *span: calls.append(1) or count(*span))
+        counting = Mock(wraps=world.store.count)
+        monkeypatch.setattr(world.store, "count", counting)
         world.put(t0=1)
         assert len(world.serve()) == 1
         world.serve()
-        return len(calls)
+        return counting.call_count
 
     assert counts(1000, 100) == counts(1, 2)
 
@@ -276,7 +279,8 @@ def test_no_claim_has_a_key_that_other_members_cannot_decode(world, length):
 def test_no_claim_waits_beside_a_key_that_it_could_take(world, seed):
     luck, names = random.Random(seed), ["a", "b", "ta", "tb", "tc"]
     choices = [("a/", "t"), ("t b/",), ("tc/", "t", "a/"), ("a/ b/ t",)]
-    waiting, under_way = {}, {}
+    waiting: dict[int, tuple[str, ...]] = {}
+    under_way: dict[int, Txn] = {}
     for _ in range(300):
         name, claimer, ahead = luck.choice(names), luck.randrange(6), []
         match luck.randrange(7):

@@ -94,8 +94,8 @@ def test_matching_agrees_with_asking_every_watcher() -> None:
     for watcher in range(300):
         key, end = random.choice(names), random.choice(names)
         range_end = random.choice([b"", b"\0", prefix_end(key), end if end > key else b""])
-        flags = [random.random() < 0.3 for _ in range(3)]
-        specs[watcher] = WatchSpec(key, range_end, *flags)
+        prev_kv, no_put, no_delete = (random.random() < 0.3 for _ in range(3))
+        specs[watcher] = WatchSpec(key, range_end, prev_kv, no_put, no_delete)
         index.add(watcher, specs[watcher])
     events = [random.choice((put, delete))(random.choice(names), at) for at in range(50)]
     found: dict[int, EventBatch] = {}

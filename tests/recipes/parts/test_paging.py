@@ -1,5 +1,7 @@
 """Reading a range page by page."""
 
+from typing import Any
+
 import pytest
 
 from coord.errors import ErrorCode, Refused
@@ -39,5 +41,6 @@ async def test_pages_stay_as_short_as_large_values_need():
                 raise Refused("too large", ErrorCode.REPLY_TOO_LARGE)
             return await client.get(key, **options)
 
-    assert [kv.key async for page in Pages(Narrow(), b"p/", limit=64) for kv in page.kvs] == KEYS
+    narrow: Any = Narrow()
+    assert [kv.key async for page in Pages(narrow, b"p/", limit=64) for kv in page.kvs] == KEYS
     assert limits == [64, 8, 8, 8]
