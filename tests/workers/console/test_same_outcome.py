@@ -4,6 +4,7 @@ import asyncio
 import shlex
 from collections.abc import Callable
 from itertools import count
+from typing import Any
 
 import pytest
 from attrs import frozen
@@ -116,14 +117,14 @@ class Case:
     """
 
     title: str
-    subject: Callable
-    python: Callable
+    subject: Callable[..., Any]
+    python: Callable[..., Any]
     command: str
     released: str
     v1: str
     says: str = ""
     is_refused: bool = False
-    leaves: tuple | None = None
+    leaves: tuple[Any, ...] | None = None
 
 
 def waiting(title, subject, says):

@@ -33,4 +33,6 @@ async def test_a_job_that_ends_between_two_reads(listing, monkeypatch):
 
     monkeypatch.setattr(type(store.client), "get", get_and_cancel)
     assert [each.id for each in await listing(store.site)] == [job]
-    assert (await other.find(job)).state is State.CANCELLED
+    found = await other.find(job)
+    assert found is not None
+    assert found.state is State.CANCELLED

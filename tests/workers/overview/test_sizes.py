@@ -7,6 +7,7 @@ from attrs import evolve
 from msgspec.structs import replace
 
 from benchmarks.reports import TROUBLES, fill, missed_by_metrics, plant, scrape, subject_of
+from coord.client import ops
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Every, Gate, Limit, Pipeline, Schedule, Signal, Stage
 from coord.workers.flows.records import Kind, Record, Status, encode_record
@@ -110,7 +111,8 @@ async def test_each_kind_of_trouble_under_the_last_name_is_in_every_report(are_o
         await gates.set(Gate(f"gate-{number}", Signal("go")))
     for number in range(0 if are_others_well else 300):
         await store.enqueue(f"abandoned.{number}", Job("f"))
-        await store.client.delete(store.places.queue(f"tenant.{number}").ready, prefix=True)
+        ready = store.places.queue(f"tenant.{number}").ready
+        await store.client.txn(success=[ops.delete(ready, prefix=True)])
     await plant(store)
     expected = TROUBLES.keys() - ([] if are_others_well else ["queue zz-unserved"])
     found = findings(await find_facts(store))

@@ -42,6 +42,7 @@ class Table:
         """Hand jobs over to the first slots that are offered."""
         for kv in (await self.client.get(AT.free, prefix=True, limit=jobs)).kvs:
             move = assign(AT, slot_of(AT, kv), enqueue(PLACES, "q", 4, Job("f"), 0))
+            assert move is not None
             await self.client.txn(move.compare, move.ops)
         await settle()
         return [claim_of(kv) for kv in self.told[-jobs:]]

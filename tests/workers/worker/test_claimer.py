@@ -56,7 +56,9 @@ async def test_a_waiting_worker_claims_no_more_than_its_free_slots(
         await shows(store, "hanging", times=2)
         waits = await store.enqueue("default", Job("noop"))
         await settle()
-        assert (await store.find(waits)).state is State.READY
+        found = await store.find(waits)
+        assert found is not None
+        assert found.state is State.READY
     assert len(worker.tally.handed_back) == 2
 
 

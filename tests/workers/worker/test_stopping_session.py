@@ -77,7 +77,11 @@ class _Silent(LocalClient):
         return await super().txn(*args, **options)
 
     def _carry_claims(self, *claim: Any) -> Any:
-        link = Link(lambda txn: self._write(txn, TxnReply), lambda send: self.is_away or send())
+        def to_store(send: Any) -> None:
+            if not self.is_away:
+                send()
+
+        link = Link(lambda txn: self._write(txn, TxnReply), to_store)
         return self.cluster._carrier(link, claim[:3], claim[3])
 
 
