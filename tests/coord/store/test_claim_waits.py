@@ -28,7 +28,8 @@ class World:
         self.cluster: Any = LocalCluster()
         self.waits = ClaimWaits()
         self.store = self.cluster.store
-        self.lease = self.cluster.write(LeaseGrant(60_000)).lease
+        self.lease = 1
+        self.cluster.write(LeaseGrant(60_000, self.lease))
 
     def put(self, **counts):
         for name, count in counts.items():
