@@ -302,8 +302,8 @@ def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
 def test_a_bad_setting_that_replaces_a_good_one_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     parse = coord.recipes.config.parse
 
-    def forgive(raw: bytes, kind: Any) -> Any:
-        return -1 if raw == b"many" else parse(raw, kind)
+    def forgive(raw: bytes, *how: Any) -> Any:
+        return -1 if raw == b"many" else parse(raw, *how)
 
     monkeypatch.setattr(coord.recipes.config, "parse", forgive)
     assert "settings: " in _first_failure("settings", 5)
