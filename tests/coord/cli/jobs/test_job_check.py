@@ -101,7 +101,7 @@ def test_suspended_jobs_are_counted_and_decided_at_once(
     assert read("queue", "list")[0]["suspended"] == len(read("job", "list", "--suspended")) == JOBS
     (group,) = read("errors")
     assert (group["suspended"], group["name"]) == (JOBS, "order")
-    assert "3 jobs are suspended" in coord_command("doctor").stdout
+    assert "order is suspended, and so are 2 more" in coord_command("doctor").stdout
     assert read("job", "resolve", group["sample"], "same", "--all")["count"] == JOBS
     kit.run()
     assert (read("errors"), read("queue", "list")[0]["suspended"], shop.effects) == ([], 0, [])
