@@ -83,6 +83,16 @@ def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.M
     assert _is_found("claimed while shut", "gated jobs", 8)
 
 
+def _cut_workers_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Few drawn runs have a worker that is cut off beyond its lease with a write in hand."""
+    swarm = Swarm(nodes=1, fault_ms=3_000.0, drift=(1.0,), clients=0, history_revisions=2_000)
+    manners = Manners(players=3, ttl_ms=300, think_ms=40.0)
+    cuts = tuple(Fault(300.0 + 400 * n, ClientCut(n % 3, 600.0)) for n in range(6))
+    monkeypatch.setattr(
+        campaign, "draw_run", lambda seed, parts: campaign.Run(swarm, cuts, manners, parts)
+    )
+
+
 @pytest.mark.long
 def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def end(*args: Any) -> Move:
@@ -96,13 +106,7 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(settlement, "end_held", end)
     monkeypatch.setattr(committer, "end_many", end_rows)
-    # Few drawn runs have a worker that is cut off beyond its lease with a verdict in hand.
-    swarm = Swarm(nodes=1, fault_ms=3_000.0, drift=(1.0,), clients=0, history_revisions=2_000)
-    manners = Manners(players=3, ttl_ms=300, think_ms=40.0)
-    cuts = tuple(Fault(300.0 + 400 * n, ClientCut(n % 3, 600.0)) for n in range(6))
-    monkeypatch.setattr(
-        campaign, "draw_run", lambda seed, parts: campaign.Run(swarm, cuts, manners, parts)
-    )
+    _cut_workers_off(monkeypatch)
     assert _is_found("Violation: revision", "jobs", 12, first=1)
 
 
@@ -180,7 +184,6 @@ async def _never(*_: object) -> None:
     ("owner", "name", "mistake", "said", "seed"),
     [
         (Replay, "_restore", _forgetting_steps, "ran again", 55),
-        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim", 119),
         (recorder.Recorder, "_noted", _no_notes, "was made twice", 152),
         (_Waker, "_until_ended", _never, "still wait", 26),
         (FlowKeys, "forgetting", lambda keys, **_: (), "has ended, and has left", 55),
@@ -191,3 +194,10 @@ def test_a_mistake_in_durable_functions_is_noticed(
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
     assert _is_found(said, "durable functions", 30, first=seed)
+
+
+@pytest.mark.long
+def test_a_record_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(recorder, "_fence", lambda held: ops.missing(b"nothing"))
+    _cut_workers_off(monkeypatch)
+    assert _is_found("recorded without a claim", "durable functions", 12, first=1)
