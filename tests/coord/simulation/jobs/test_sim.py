@@ -181,23 +181,21 @@ async def _never(*_: object) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("owner", "name", "mistake", "said", "seed"),
+    ("owner", "name", "mistake", "said"),
     [
-        (Replay, "_restore", _forgetting_steps, "ran again", 55),
-        (recorder.Recorder, "_noted", _no_notes, "was made twice", 152),
-        (_Waker, "_until_ended", _never, "still wait", 26),
-        (FlowKeys, "forgetting", lambda keys, **_: (), "has ended, and has left", 55),
+        (Replay, "_restore", _forgetting_steps, "ran again"),
+        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim"),
+        (recorder.Recorder, "_noted", _no_notes, "was made twice"),
+        (_Waker, "_until_ended", _never, "still wait"),
+        (FlowKeys, "forgetting", lambda keys, **_: (), "has ended, and has left"),
     ],
 )
 def test_a_mistake_in_durable_functions_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str, seed: int
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str
 ) -> None:
-    monkeypatch.setattr(owner, name, mistake)
-    assert _is_found(said, "durable functions", 30, first=seed)
-
-
-@pytest.mark.long
-def test_a_record_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recorder, "_fence", lambda held: ops.missing(b"nothing"))
     _cut_workers_off(monkeypatch)
-    assert _is_found("recorded without a claim", "durable functions", 12, first=1)
+    with monkeypatch.context() as planted:
+        planted.setattr(owner, name, mistake)
+        seeds = (it for it in range(1, 30) if _is_found(said, "durable functions", 1, first=it))
+        found = next(seeds)
+    assert run_seed(found, ["durable functions"]).failure == ""
