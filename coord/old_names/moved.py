@@ -333,22 +333,42 @@ MOVED = {
     "coord.workers.commands.worker_start": "coord.cli.jobs.worker_start",
     "coord.workers.commands.yaml_text": "coord.cli.jobs.yaml_text",
     "coord.workers.console.activity": "coord.workers.console.api.activity",
-    "coord.workers.console.calendar": "coord.workers.console.api.calendar",
-    "coord.workers.console.celery": "coord.workers.console.api.celery",
+    "coord.workers.console.calendar": (
+        "coord.workers.console.api.calendar ROUTES=coord.workers.console.old_routes:CALENDAR"
+    ),
+    "coord.workers.console.celery": (
+        "coord.workers.console.api.celery ROUTES=coord.workers.console.old_routes:CELERY"
+    ),
     "coord.workers.console.command": "coord.cli.jobs.console",
     "coord.workers.console.errors": "coord.workers.console.api.errors",
     "coord.workers.console.flows": "coord.workers.console.api.flows",
-    "coord.workers.console.gates": "coord.workers.console.api.gates",
-    "coord.workers.console.jobs": "coord.workers.console.api.jobs",
-    "coord.workers.console.live": "coord.workers.console.api.live",
-    "coord.workers.console.overview": "coord.workers.console.api.overview",
-    "coord.workers.console.pipelines": "coord.workers.console.api.pipelines",
-    "coord.workers.console.queues": "coord.workers.console.api.queues",
-    "coord.workers.console.schedules": "coord.workers.console.api.schedules",
+    "coord.workers.console.gates": (
+        "coord.workers.console.api.gates ROUTES=coord.workers.console.old_routes:GATES"
+    ),
+    "coord.workers.console.jobs": (
+        "coord.workers.console.api.jobs ROUTES=coord.workers.console.old_routes:JOBS"
+    ),
+    "coord.workers.console.live": (
+        "coord.workers.console.api.live ROUTES=coord.workers.console.old_routes:LIVE"
+    ),
+    "coord.workers.console.overview": (
+        "coord.workers.console.api.overview ROUTES=coord.workers.console.old_routes:OVERVIEW"
+    ),
+    "coord.workers.console.pipelines": (
+        "coord.workers.console.api.pipelines ROUTES=coord.workers.console.old_routes:PIPELINES"
+    ),
+    "coord.workers.console.queues": (
+        "coord.workers.console.api.queues ROUTES=coord.workers.console.old_routes:QUEUES"
+    ),
+    "coord.workers.console.schedules": (
+        "coord.workers.console.api.schedules ROUTES=coord.workers.console.old_routes:SCHEDULES"
+    ),
     "coord.workers.console.session": "coord.workers.console.api.session",
     "coord.workers.console.starting": "coord.workers.console.api.enqueue",
     "coord.workers.console.statistics": "coord.workers.console.api.statistics",
-    "coord.workers.console.workers": "coord.workers.console.api.workers",
+    "coord.workers.console.workers": (
+        "coord.workers.console.api.workers ROUTES=coord.workers.console.old_routes:WORKERS"
+    ),
     "coord.workers.demo.command": "coord.cli.demo.command",
     "coord.workers.demo.index.app": "coord.cli.demo.index.app",
     "coord.workers.demo.index.builder": "coord.cli.demo.index.builder",

@@ -101,6 +101,7 @@ RENAMED: dict[str, str] = {
         "Begin=Configure Run=RunJob TellLog=RequestLog Report=ProgressReport PutOff=Snoozed "
         "Said=LogChunk NotOurs=FramingError Listen=LogListener Tail.tell=notify"
     ),
+    "coord.workers.console.application": "API=coord.workers.console.old_routes:API",
     "coord.workers.gates.conditions": "words=condition_text Given=SignalRecord",
     "coord.workers.gates.gate": "Note=GateEvent GatePlaces=GateKeys",
     "coord.workers.gates.store": "Standing=GateStatus",

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 
+from coord.old_names.renamed import add_old_names
 from coord.workers.console.bearer import BearerAuthentication
 from coord.workers.console.request_guard import RequestGuard
 from coord.workers.console.routes import FALLBACK, ROUTES
@@ -36,3 +37,6 @@ def console_application(
     application.state.sessions, application.state.token = sessions, guard.token
     application.state.application, application.state.decodes = app, decodes
     return guard
+
+
+add_old_names(__name__)

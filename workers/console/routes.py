@@ -2,6 +2,7 @@
 
 from functools import cache
 from http import HTTPMethod
+from types import ModuleType
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -38,10 +39,23 @@ _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, runs, calendar, gates,
     queues, celery, workers, statistics, overview, activity, live, coordination, session,
 )  # fmt: skip
-_ALL = dict.fromkeys(
-    each for part in _RESOURCES for each in vars(part).values() if isinstance(each, Operation)
-)
-OPERATIONS = [each for each in _ALL if each.path]
+
+
+def _operations(*resources: ModuleType) -> list[Operation]:
+    found = (each for part in resources for each in vars(part).values())
+    return list(dict.fromkeys(each for each in found if isinstance(each, Operation)))
+
+
+def released_routes(*resources: ModuleType) -> list[Route]:
+    """Return the routes under `/api` of the operations in these modules."""
+    released = (each for each in _operations(*resources) if each.released)
+    return [
+        (get if each.method == "GET" else post)(f"/api{each.released}", each)
+        for each in sorted(released, key=lambda each: each.released.count("{"))  # /count is no id
+    ]
+
+
+OPERATIONS = [each for each in _operations(*_RESOURCES) if each.path]
 
 
 @cache
@@ -68,11 +82,7 @@ ROUTES: list[Route] = [
     get("/openapi.json", show_description),
     get(f"{V1}/openapi.json", show_description),
     *(Route(V1 + each.path, each.respond, methods=[each.method]) for each in OPERATIONS),
-    *(
-        (get if each.method == "GET" else post)(f"/api{each.released}", each)
-        for each in sorted(_ALL, key=lambda each: each.released.count("{"))  # /jobs/count is no id
-        if each.released
-    ),
+    *released_routes(*_RESOURCES),
     *(route for part in _RESOURCES for route in getattr(part, "ROUTES", ())),
 ]
 FALLBACK = Route(V1 + "/{rest:path}", _refuse, methods=list(HTTPMethod))
