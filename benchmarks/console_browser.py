@@ -25,6 +25,7 @@ from tests.workers.console.chromium import Page, chromium
 
 PAGES = {"overview": "/", "list of jobs": "/jobs", "schedules": "/schedules"}
 OPENED = 20  # times each
+SAVED = "body:not(:has(dialog, .unsaved))"
 EDIT = """
     const line = document.querySelector("input[name=line]");
     line.value = arguments[0];
@@ -48,31 +49,30 @@ async def push(endpoints: str, page: Page, address: str, clients: int, edits: in
     key = ScheduleKeys(KeyLayout()).spec("report")
     heard_ms: list[float] = []
 
-    async def listen(ready: asyncio.Barrier, heard: "asyncio.Queue[tuple[float, int]]") -> None:
+    async def listen(ready: asyncio.Barrier, heard: "asyncio.Queue[float]") -> None:
         async with aio.connect(endpoints) as client, client.watch(key) as watch:
             await ready.wait()
             async for batch in watch:
-                for event in batch.events:
-                    heard.put_nowait((1000 * time.time(), event.kv.mod_revision))
+                for _ in batch.events:
+                    heard.put_nowait(1000 * time.time())
 
     async with aio.connect(endpoints) as client:
         schedule = Schedule("report", Job("report"), Cron("0 3 * * *"))
-        revision = await ScheduleStore(client).set(schedule)
-    ready, heard = asyncio.Barrier(clients + 1), asyncio.Queue[tuple[float, int]]()
+        await ScheduleStore(client).set(schedule)
+    ready, heard = asyncio.Barrier(clients + 1), asyncio.Queue[float]()
     async with asyncio.TaskGroup() as group:
         listening = [group.create_task(listen(ready, heard)) for _ in range(clients)]
         await ready.wait()
         await asyncio.to_thread(page.open, f"{address}/schedules/report")
         for number in range(edits):
-            shown = f"form[data-key='report {revision}']"
+            shown = f"{SAVED} .history li[data-key='{number + 1}']"
             await asyncio.to_thread(page.wait_for, shown)
             line = f"{number % 60} 4 * * *"
             await asyncio.to_thread(page.run, EDIT, line)
             await asyncio.to_thread(page.wait_for, "dialog")
             pressed_ms = await asyncio.to_thread(page.run, AGREE)
             for _ in range(clients):
-                at_ms, revision = await heard.get()
-                heard_ms.append(at_ms - pressed_ms)
+                heard_ms.append(await heard.get() - pressed_ms)
         for task in listening:
             task.cancel()
     return heard_ms
