@@ -166,6 +166,8 @@ def test_beat_sends_each_due_time_of_a_hold_once_after_it(
         scheduler = beat(0.2)
 
     wait_for(lambda: JobStore(client).counts(queue)[State.READY] >= 5, PATIENCE_S, str)
+    # A job that the restart interrupted is ready again, although its message is among `sent`.
+    wait_for(lambda: schedules.find(name).state.firings >= sent + 5, PATIENCE_S, str)
     scheduler.tick()
     assert copy(client, places) == 1  # one that waits is not in the way
     schedules.pause(name)
