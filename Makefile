@@ -119,7 +119,7 @@ screenshots: bytecode ## take the pictures of the console for the README and the
 gallery: bytecode ## take screenshots of every page of the console in build/gallery; needs Chromium
 	$(BIN)/python -m tests.workers.console.gallery build/gallery
 
-figures: bytecode ## measure and rewrite the figures of the README and docs/performance.md
+figures: bytecode ## measure and rewrite the figures of the README and docs/reference/performance.md
 	$(INSTALL) --group bench --group bench-jobs
 	$(BIN)/python -m benchmarks.figures
 

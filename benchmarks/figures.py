@@ -1,4 +1,4 @@
-"""Measures the figures of docs/performance.md and the README in one go, and writes them there."""
+"""Measures the figures of docs/reference/performance.md and the README, and writes them there."""
 
 import json
 import os
@@ -117,7 +117,7 @@ def main(rounds: int, share: float) -> None:
     )
     rates = ("operations per second", "per_second")
     write(
-        "docs/performance.md",
+        "docs/reference/performance.md",
         machine,
         jobs_table(runs, list(runs), list(JOB_FIGURES)),
         f"{keys_table(loads, *rates)}\n\n{keys_table(loads, 'latency, p99 in ms', 'p99_ms')}",

@@ -1,6 +1,6 @@
 """What any language can do with ZeroMQ and msgpack alone: a key, a watch, a job. No coord here.
 
-The messages are those of docs/protocol.md.
+The messages are those of docs/reference/protocol.md.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""The simulators and fault tests of coord itself; see docs/simulation.md.
+"""The simulators and fault tests of coord itself; see docs/internals/simulation.md.
 
 No product code imports this package. Applications test with `coord.testing` and the test kit.
 

@@ -1,6 +1,6 @@
 """The replicated state machine: revisioned keys, leases, claims, watches, and numbered writes.
 
-Pure and deterministic: `machine.py` turns entries into replies. See docs/store.md.
+Pure and deterministic: `machine.py` turns entries into replies. See docs/internals/store.md.
 
 No answer depends on which data a member keeps on disk:
 

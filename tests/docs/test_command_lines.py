@@ -21,14 +21,14 @@ from tests.docs.stubs import steps
 
 pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
-    r"^docs/backup.md": "its times and folders are examples; tests/coord/backup runs the commands",
-    r"^docs/operations.md": "tests/integration/test_operations.py runs its scripts",
+    r"^docs/operations/backup.md": "its times are examples; tests/coord/backup runs the commands",
+    r"^docs/operations/cluster.md": "tests/integration/test_operations.py runs its scripts",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
     r": (serve|up|console|gateway|worker start)\b": "it runs until it is stopped",
     r"^docs/commands/.*( follow |--follow|--watch|--count 0|--console|keep-alive \w)": "the same",
     r"^docs/commands/.*: (watch|top$|service register)": "the same",
-    r"://|--host |--endpoints|^docs/tls.md: member": "it names, or is sent to, another machine",
+    r"://|--host |--endpoints|^docs/operations/tls.md: member": "it involves another machine",
     r"[ =]/": "it uses files outside the current folder",
 }
 """Patterns of `PAGE: LINE`, and why such lines do not run here."""
@@ -189,14 +189,14 @@ def test_past_days_run(page, lines):
     assert page.kit.counts()[State.DONE] >= 16
 
 
-@runs("docs/celery.md")
+@runs("docs/guides/celery.md")
 def test_a_schedule_of_beat_can_be_edited(page, lines, shop):
     shop.app.schedule("celery.report", "@daily", shop.publish.call())
     assert "celery.report" in lines.run()
 
 
 @pytest.mark.integration
-@runs("docs/users.md", "docs/kubernetes.md")
+@runs("docs/operations/users.md", "docs/guides/kubernetes.md")
 def test_log_ins_can_be_switched_on(lines, own_cluster, monkeypatch):
     for user in ("root", "kube-apiserver"):
         Path(f"{user}.password").write_text("password")
@@ -207,7 +207,7 @@ def test_log_ins_can_be_switched_on(lines, own_cluster, monkeypatch):
 
 
 @pytest.mark.integration
-@runs("docs/http-api.md")
+@runs("docs/guides/http-api.md")
 def test_a_program_gets_its_token(lines, own_cluster):
     lines.run()
 

@@ -222,7 +222,7 @@ def client(endpoints, monkeypatch) -> Iterator[coord.Client]:
 
 
 @pytest.mark.integration
-@runs("client.md")
+@runs("guides/client.md")
 def test_the_calls_of_the_client_work_as_shown(page, client):
     page.given(secret="")
     page.run("aio.connect")
@@ -264,7 +264,7 @@ def test_the_program_writes_its_key(page, client):
 
 
 @pytest.mark.integration
-@runs("memory.md")
+@runs("operations/memory.md")
 def test_a_consumer_writes_with_the_reserve(page, client):
     page.run()
     assert client.get("results/17").kvs[0].value == b"done"
@@ -290,7 +290,7 @@ def needs(library: str) -> pytest.MarkDecorator:
 
 
 @needs("celery")
-@runs("celery.md")
+@runs("guides/celery.md")
 def test_celery_tasks_can_be_sent_in_a_block(page):
     page.given(resize=Mock(), paths=["a.png", "b.png"])
     assert len(page.run().results) == 2

@@ -22,6 +22,7 @@ NOT_RECIPES = {
 }  # fmt: skip
 _COMMAND_LINE = re.compile(r"(?:^ *|`|\$[ (])coord ([^\n`|&#$)]+)", re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)")
+_PAGE_PATH = re.compile(r"(?<![\w/])docs/[\w/-]+\.(?:md|txt)\b")
 
 
 def _commands() -> Iterator[tuple[str, click.Command]]:
@@ -102,6 +103,17 @@ def test_every_link_between_pages_leads_somewhere(project_files: list[str]) -> N
         if not (ROOT / path).parent.joinpath(target).exists()
     ]
     assert dead == []
+
+
+def test_every_page_named_in_a_file_exists(project_files: list[str]) -> None:
+    gone = [
+        f"{path}: {page}"
+        for path in project_files
+        if not path.startswith("tests/golden/")  # they name the pages of their release
+        for page in _PAGE_PATH.findall((ROOT / path).read_text(errors="replace"))
+        if not (ROOT / page).exists()
+    ]
+    assert gone == []
 
 
 def test_every_module_named_on_a_page_exists(project_files: list[str]) -> None:

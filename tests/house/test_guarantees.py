@@ -7,7 +7,7 @@ import pytest
 
 from tests.tiers import HERE
 
-DOCS = HERE.parent / "docs"
+DOCS = HERE.parent / "docs" / "reference"
 STATEMENTS = re.findall(
     r"^- \*\*\w+\.\*\* .*(?:\n  .*)*", (DOCS / "guarantees.md").read_text(), re.MULTILINE
 )
@@ -20,7 +20,7 @@ def test_every_item_below_a_heading_is_a_statement():
 
 @pytest.mark.parametrize("statement", STATEMENTS, ids=lambda each: each[2:60])
 def test_a_statement_names_tests_that_run(statement):
-    named = re.findall(r"\[`(test_\w+)`\]\((\.\./tests/[\w/]+/test_\w+\.py)\)", statement)
+    named = re.findall(r"\[`(test_\w+)`\]\((\.\./\.\./tests/[\w/]+/test_\w+\.py)\)", statement)
     assert len(named) == statement.count("`test_") > 0
     for name, path in named:
         body = ast.parse((DOCS / path).read_bytes()).body

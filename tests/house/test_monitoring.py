@@ -12,7 +12,7 @@ from coord.node.server.metrics import METRICS as OF_NODES
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "monitoring.md").read_text()
+PAGE = (ROOT / "docs" / "operations" / "monitoring.md").read_text()
 PROMETHEUS = ROOT / "deploy" / "prometheus"
 METRICS: tuple[Metric[Any], ...] = (*OF_NODES, *OF_WORKER, *OF_ALL_JOBS)
 ALERTS = [

@@ -14,7 +14,7 @@ import pytest
 from coord.cli.serve import serve
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "operations.md").read_text()
+PAGE = (ROOT / "docs" / "operations" / "cluster.md").read_text()
 FILES = ROOT / "deploy"
 OPTIONS = {
     option
@@ -28,7 +28,7 @@ def test_the_page_shows_every_script_as_it_is_and_no_other() -> None:
     shown = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
     scripts = {file.name: file.read_text() for file in FILES.glob("scripts/*.sh")}
     assert sorted(shown) == sorted(text.partition("set -eu\n")[2] for text in scripts.values())
-    assert [name for name in scripts if f"[{name}](../deploy/scripts/{name})" not in PAGE] == []
+    assert [name for name in scripts if f"[{name}](../../deploy/scripts/{name})" not in PAGE] == []
 
 
 @pytest.mark.parametrize("script", sorted(FILES.glob("scripts/*.sh")), ids=lambda file: file.stem)

@@ -10,7 +10,7 @@ from coord.protocol.frames import ClientFrame, NodeFrame
 from coord.protocol.model import Event, KeyValue
 from coord.protocol.requests import Compare, ReadOp, Reply, WriteOp
 
-_PAGE = (Path(__file__).resolve().parents[2] / "docs" / "protocol.md").read_text()
+_PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference" / "protocol.md").read_text()
 _MESSAGES = {
     kind for union in (ClientFrame, NodeFrame, WriteOp, ReadOp, Reply) for kind in get_args(union)
 }

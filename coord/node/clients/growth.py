@@ -1,7 +1,7 @@
 """Refuses writes that make the store grow, while the cluster is short of memory.
 
 The leader replaces them by `Invalid` before it proposes them, so members of every version apply the
-same. What drains a backlog passes; docs/memory.md has the rules as a table.
+same. What drains a backlog passes; docs/operations/memory.md has the rules as a table.
 """
 
 from collections.abc import Iterable

@@ -220,7 +220,7 @@ class MemberHost(Host[Node, WalMachine]):
             self._die(reason)
 
     def _end_second_cluster(self, later_members: set[str]) -> None:
-        """Check that it could not know better, as docs/consensus.md promises, and stop it."""
+        """Check that it could not know better (see docs/internals/consensus.md), and stop it."""
         if later_members:
             raise Violation(f"{self.name} creates a second cluster beside {sorted(later_members)}")
         if self.clock.now_ms() < self._listens_until_ms:

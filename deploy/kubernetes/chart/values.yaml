@@ -42,7 +42,7 @@ members:
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}
-  extraEnv: []  # such as COORD_SERVE_HISTORY_BYTES; see docs/settings.md
+  extraEnv: []  # such as COORD_SERVE_HISTORY_BYTES; see docs/reference/settings.md
   podAnnotations: {}
   priorityClassName: ""
   nodeSelector: {}

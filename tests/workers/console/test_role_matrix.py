@@ -1,6 +1,6 @@
 """Every ready-made role tries every operation by client, command and HTTP, on a real member.
 
-The table in docs/users.md is the outcome. If it differs, the failure prints the right row.
+The table in docs/operations/users.md is the outcome. A failure prints the right row.
 """
 
 import json
@@ -41,7 +41,7 @@ from tests.workers.console.conftest import Browser, browse, reaching
 
 pytestmark = pytest.mark.integration
 AT = KeyLayout()
-PAGE = Path(__file__).parents[3] / "docs" / "users.md"
+PAGE = Path(__file__).parents[3] / "docs" / "operations" / "users.md"
 KINDS = ("viewer", "signaller", "enqueuer", "worker", "operator")
 RESTRICTABLE = KINDS[:3]
 DENIED = "permission denied"
