@@ -4,6 +4,7 @@ The number of seeds is several times what the first finding took.
 """
 
 import asyncio
+import contextlib
 from typing import Any
 
 import attrs
@@ -23,7 +24,7 @@ import coord.recipes.parts.line
 import coord.recipes.rwlock
 import coord.recipes.semaphore
 from coord.client import ops
-from coord.errors import MaybeDone
+from coord.errors import HistoryCompacted, MaybeDone
 from coord.protocol.requests import Compare
 from coord.recipes.balancer import Balancer
 from coord.recipes.monitor import ChangeKind, Monitor
@@ -151,9 +152,10 @@ def test_a_wait_that_may_miss_what_it_waits_for_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def from_now(client: KeyStore, key: bytes, *_: object) -> None:
-        async with client.watch(key) as watch:
-            async for _batch in watch:
-                return
+        with contextlib.suppress(HistoryCompacted):  # the caller looks again; that is not the bug
+            async with client.watch(key) as watch:
+                async for _batch in watch:
+                    return
 
     monkeypatch.setattr(coord.recipes.parts.line, "until_gone", from_now)
     assert "liveness" in _first_failure("lock", 35, first=25)  # one seed in six shows it
