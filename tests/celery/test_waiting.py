@@ -19,7 +19,6 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import GroupResult, ResultSet
 
 from coord.celery.result_watches import SINGLE_MAX
-from coord.testing.local_cluster import wait_for
 
 pytestmark = [pytest.mark.integration]
 
@@ -159,20 +158,30 @@ def test_waiting_in_many_short_threads_leaves_no_descriptor(app: Celery, space_u
     subprocess.run([sys.executable, "-c", SHORT_THREADS, space_url], check=True, timeout=100)
 
 
+DROPPED = f"""
+import gc, sys, weakref
+from celery import Celery
+from coord.testing.local_cluster import wait_for
+
+with Celery("brief", backend=sys.argv[1], set_as_current=False) as app:
+    app.backend.mark_as_done("price", 5)
+    pending = app.AsyncResult("never")
+    pending.then(print)  # which leaves a watch
+    assert app.AsyncResult("price").get(timeout={PATIENCE_S}) == 5
+    portal, connection = app.backend.cluster._portal, weakref.ref(app.backend.cluster)
+del app, pending
+
+def is_closed():
+    gc.collect()
+    return not portal.alive
+
+wait_for(is_closed, {PATIENCE_S}, lambda: f"still open; not collected: {{connection()}}")
+"""
+
+
 def test_an_application_that_is_dropped_takes_its_connection_along(space_url: str) -> None:
-    with Celery("brief", backend=space_url, set_as_current=False) as app:
-        end(app, price=5)
-        pending = app.AsyncResult("never")
-        pending.then(print)  # which leaves a watch
-        assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
-        portal = app.backend.cluster._portal
-    del app, pending
-
-    def is_closed() -> bool:
-        gc.collect()
-        return not portal.alive
-
-    wait_for(is_closed, PATIENCE_S, lambda: "the connection is still open")
+    # In this process, whatever other tests have left could hold on to any application.
+    subprocess.run([sys.executable, "-c", DROPPED, space_url], check=True, timeout=100)
 
 
 def test_what_nobody_waits_for_any_more_is_forgotten(app: Celery) -> None:
