@@ -22,7 +22,7 @@ from tests.docs.stubs import steps
 pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
     r"^docs/operations/backup.md": "its times are examples; tests/coord/backup runs the commands",
-    r"^docs/operations/cluster.md": "tests/integration/test_operations.py runs its scripts",
+    r"^docs/operations/(cluster|recovery)": "tests/integration/test_operations.py runs its scripts",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
     r": (serve|up|console|gateway|worker start)\b": "it runs until it is stopped",

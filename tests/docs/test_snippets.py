@@ -62,16 +62,22 @@ def page(request, tmp_path, monkeypatch, shop) -> Iterator[Snippets]:
 
 
 @runs("jobs/jobs.md")
-def test_checkpoints_and_hooks_work_as_shown(page):
+def test_checkpoints_work_as_shown(page):
     written: list[int] = []
-    tracer = SimpleNamespace(span=Mock(return_value=contextlib.nullcontext()))
-    page.given(addresses=["a", "b"], write_page=written.append, tracer=tracer)
+    page.given(addresses=["a", "b"], write_page=written.append)
     page.run("include=").export.enqueue(3).result()
     assert written == [0, 1, 2]
-    page.given(open_pool=lambda: contextlib.nullcontext("pool"))
-    shown = page.run()
-    job(shown.app, "traced", lambda: None).enqueue().result()
-    tracer.span.assert_called_once()
+    page.run()
+
+
+@runs("jobs/hooks.md")
+def test_hooks_work_as_shown(page):
+    tracer = SimpleNamespace(span=Mock(return_value=contextlib.nullcontext()))
+    page.given(tracer=tracer, open_pool=lambda: contextlib.nullcontext("pool"))
+    shown = page.run("send.options")
+    page.given(send=job(shown.app, "send", lambda to: None))
+    page.run().send.enqueue("bob").result()
+    assert tracer.span.call_count == 2
     with Kit(App(hooks=[database := shown.Database()])):
         assert database.pool == "pool"
 
@@ -226,8 +232,7 @@ def client(endpoints, monkeypatch) -> Iterator[coord.Client]:
 def test_the_calls_of_the_client_work_as_shown(page, client):
     page.given(secret="")
     page.run("aio.connect")
-    asyncio.run(page.run_async("tls://"))
-    page.run("client.get(")
+    asyncio.run(page.run_async("client.get("))
     page.given(client=client)
     page.run("session.lost.wait")
     with client.watch("services/a") as registered:
@@ -243,7 +248,8 @@ def test_the_calls_of_the_client_work_as_shown(page, client):
     client.put("config/rate", "100")
     page.given(print=Mock(side_effect=KeyboardInterrupt))
     with pytest.raises(KeyboardInterrupt):  # the way out of its endless loop
-        page.run()
+        page.run("tls://")
+    page.given(print=print)
     assert page.run().event.kv.key == b"config/rate"
 
 

@@ -1,4 +1,4 @@
-"""The page for operators and the files beside it say the same, and name options there are."""
+"""The pages for operators and the files in deploy/ say the same, and name options there are."""
 
 import json
 import re
@@ -14,7 +14,9 @@ import pytest
 from coord.cli.serve import serve
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "operations" / "cluster.md").read_text()
+PAGE = "".join(
+    (ROOT / "docs" / "operations" / name).read_text() for name in ("cluster.md", "recovery.md")
+)
 FILES = ROOT / "deploy"
 OPTIONS = {
     option
@@ -24,7 +26,7 @@ OPTIONS = {
 }
 
 
-def test_the_page_shows_every_script_as_it_is_and_no_other() -> None:
+def test_the_pages_show_every_script_as_it_is_and_no_other() -> None:
     shown = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
     scripts = {file.name: file.read_text() for file in FILES.glob("scripts/*.sh")}
     assert sorted(shown) == sorted(text.partition("set -eu\n")[2] for text in scripts.values())

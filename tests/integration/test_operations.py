@@ -1,4 +1,4 @@
-"""The procedures of docs/operations/cluster.md, run as written on machines that are folders."""
+"""The procedures of docs/operations, run as they stand there on machines that are folders."""
 
 import json
 import os
