@@ -53,7 +53,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         config.nav.append({section.partition("\n")[0]: entries(CONTENTS, section)})
     for each in ROOT.glob("docs/**/*.md"):
         if each.relative_to(ROOT).as_posix() not in pages:
-            raise PluginError(f"{each} needs a row in the table of its folder's README.md")
+            raise PluginError(f"{each} needs a row in its folder's README.md, or in {CONTENTS}")
 
     for path, markdown in pages.items():
         _add_page(files, config, path, markdown)
