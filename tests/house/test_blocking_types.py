@@ -1,10 +1,11 @@
 """Blocking faces are typed: an editor completes them, a type checker finds what is wrong."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
-from mypy import api
 
 from tests.house.blocking_types import ROOT, STUBS, stub
 
@@ -50,14 +51,14 @@ def test_the_types_are_those_of_the_classes_behind_the_faces(path: Path) -> None
     assert path.read_text() == stub(path), "run `make api`"
 
 
-def test_a_type_checker_knows_what_each_call_returns(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_type_checker_knows_what_each_call_returns(tmp_path: Path) -> None:
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)
-    monkeypatch.chdir(ROOT)
-    told, trouble, _ = api.run([str(program)])
-    assert trouble == ""
+    # Not in this process: mypy raises the recursion limit, on which tests of deep input rely.
+    command = [sys.executable, "-m", "mypy", str(program)]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    told = ended.stdout
+    assert ended.stderr == ""
     assert re.findall(r'Revealed type is "(.*)"', told) == SEEN
     errors = [line for line in told.splitlines() if " error: " in line]
     assert len(errors) == 1
