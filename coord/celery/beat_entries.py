@@ -197,7 +197,7 @@ class EntryStore:
                 await self._client.txn([ops.missing(last_run)], [self.record_run(entry.name)])
             if known.get(quoted(entry.name)) != value:
                 try:
-                    await self._schedules.set(entry.schedule, by=BY, why="beat_schedule")
+                    await self._set(entry.schedule)
                 except Misuse as error:
                     report_entry(entry.name, error)
                 else:
@@ -208,6 +208,16 @@ class EntryStore:
             await self._client.txn(
                 success=[ops.delete(self._entries + name), ops.delete(self._last_runs + name)]
             )
+
+    async def _set(self, schedule: Schedule) -> None:
+        """Write a schedule. A time at which to ask Celery is kept also if it passes meanwhile."""
+        asked = schedule.rule
+        if isinstance(asked, Once):  # a schedule owes no time from before it was set
+            later = Once(max(asked.at_unix_ms, unix_ms() + LATER_MS))
+            schedule = msgspec.structs.replace(schedule, rule=later)
+        await self._schedules.set(schedule, by=BY, why="beat_schedule")
+        if isinstance(asked, Once) and asked != schedule.rule:
+            await self.plan(schedule.name, max(asked.at_unix_ms, unix_ms() + SOON_MS))
 
     # --- entries that Celery times ----------------------------------------------------------
 

@@ -13,10 +13,10 @@ from celery import Celery
 from celery.schedules import BaseSchedule, crontab, schedule
 
 import coord
-from coord.celery.beat_entries import names_prefix, rule_of
+from coord.celery.beat_entries import BeatEntry, beat_entries, names_prefix, rule_of
 from coord.celery.scheduler import Scheduler
 from coord.testing.local_cluster import wait_for
-from coord.workers import Cron, Every
+from coord.workers import Cron, Every, Once
 from coord.workers.blocking import ScheduleStore
 from coord.workers.schedules.times import next_due
 
@@ -195,6 +195,21 @@ def test_celery_itself_is_asked_when_an_entry_of_an_own_class_is_due(
     in_time = (time.time() + 3000) * 1000
     wait_for(lambda: find("third").next_unix_ms > in_time, PATIENCE_S, lambda: str(find("third")))
     assert when.asked == 3
+
+
+def test_an_entry_runs_although_its_first_time_has_passed_while_beat_started(
+    beat: Callable[..., Any], space_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def asked_long_ago(*args: Any) -> list[BeatEntry]:
+        past = Once(round(time.time() - 60) * 1000)
+        return [
+            BeatEntry(each.name, msgspec.structs.replace(each.schedule, rule=past))
+            for each in beat_entries(*args)
+        ]
+
+    monkeypatch.setattr("coord.celery.scheduler.beat_entries", asked_long_ago)
+    beat({"third": ThirdTime(0.1)})
+    assert sent(space_url, 1) == ["third"]
 
 
 def test_a_crontab_runs_by_a_zone_without_a_name(beat: Callable[..., Any]) -> None:
