@@ -235,7 +235,13 @@ def test_examples_run_on_a_long_history(line, own_cluster, shell):
         shell(line)
 
 
-@examples("get|put|del|lock|elect|lease|txn|snapshot|status|doctor|top|version|--help|member list")
+@examples("doctor")
+def test_examples_run_on_a_healthy_cluster(line, own_cluster, shell):
+    """On the shared member, the doctor would find what other examples have left."""
+    shell("put greeting hello", line)
+
+
+@examples("get|put|del|lock|elect|lease|txn|snapshot|status|top|version|--help|member list")
 def test_examples_run_on_keys(line, member, shell):
     shell(*["put greeting hello"] * 4, "snapshot save backup.snap")
     text = (ROOT / "docs/commands/txn.md").read_text()
