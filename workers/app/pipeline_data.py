@@ -9,7 +9,7 @@ import msgspec
 from coord.aliases import resolved_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
-from coord.workers.app.stages import changed_calls, stage_call, with_codecs
+from coord.workers.app.stages import changed_calls, stage_call, unique_warning, with_codecs
 from coord.workers.jobs.encoded import split_encoded
 from coord.workers.jobs.options import JobOptions
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
@@ -49,6 +49,8 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
             call = msgspec.structs.replace(call, args=catalog.from_json(call.name, call.args))
             args, encoded = split_encoded(call.args)
             found = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
+            if found.options.unique is not None:
+                catalog.warnings.add(unique_warning(call.name))
             return _with_options(call, found.options)
         except Misuse as error:
             raise Misuse(f"{error} - at `{path}`", ErrorCode.INVALID_OPTION) from None

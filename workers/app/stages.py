@@ -4,8 +4,9 @@ Stage("parse", listed(*(parse.call(path) for path in paths)))
 Stage("merge", collect=Collect(("parse",), template(merge), "counts"))
 """
 
+import logging
 from collections.abc import Callable, Container, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 import msgspec
@@ -24,6 +25,8 @@ from coord.workers.jobs.templates import named_early, without
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import CheckedCall, DeclaredCall, JobTemplate, Pipeline, Stage
 
+log = logging.getLogger("coord.workers")
+
 
 def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     """Return checked calls as jobs of a stage; see `template` about their unique keys.
@@ -31,6 +34,8 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     Raises:
         Misuse: a job has a delay or a time; use a stage for that.
     """
+    for call in calls:
+        _warn_if_unique(call.name, call.options)
     made = ((call, stage_call(call.name, call.options, call.args)) for call in calls)
     return tuple(
         CheckedCall(*msgspec.structs.astuple(each)) if call.checked else each for call, each in made
@@ -41,7 +46,8 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     """Return a job that gets its other arguments when its stage opens.
 
     Limits named after such an argument are determined then. The job has no unique key. A pipeline
-    enqueues each of its jobs once, and a taken key would leave a stage without its job.
+    enqueues each of its jobs once, and a taken key would leave a stage without its job. A function
+    that declares a key gets a warning in the log, once in a process.
 
     Args:
         job: the job function, with its options.
@@ -50,8 +56,27 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     Raises:
         Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
     """
+    _warn_if_unique(job.name, job.default_options)
     call = stage_call(job.name, job.default_options, dict(args))
     return DeclaredCall.checking(call, partial(job.signature.check, args))
+
+
+def unique_warning(name: str) -> str:
+    """Return the warning for a function with a unique key that is given to a stage."""
+    return (
+        f"job {name}: its unique key does not apply in a pipeline, which enqueues each of its jobs "
+        "once; use a limit to run one at a time"
+    )
+
+
+def _warn_if_unique(name: str, options: JobOptions) -> None:
+    if options.unique is not None:
+        _warn_once(name)
+
+
+@cache
+def _warn_once(name: str) -> None:
+    log.warning("%s, and options(unique=None) to go without this warning", unique_warning(name))
 
 
 def arrival_of(call: AppCall[Any]) -> Arrived:
