@@ -444,6 +444,7 @@ class ScheduleStore:
         params: Mapping[str, object] | None = ...,
         revision: int | None = ...,
         again: bool = ...,
+        removed: Collection[str] | None = ...,
         idempotency_key: str | None = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
@@ -457,6 +458,7 @@ class ScheduleStore:
         missing: bool = ...,
         params: Mapping[str, object] | None = ...,
         again: bool = ...,
+        removed: Collection[str] | None = ...,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
     def start_backfill(
@@ -472,6 +474,7 @@ class ScheduleStore:
         by: str = ...,
         revision: int | None = ...,
         again: bool = ...,
+        removed: Collection[str] | None = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
     def backfill(
@@ -482,6 +485,7 @@ class ScheduleStore:
         *,
         by: str = ...,
         max_running: int | None = ...,
+        again: bool = ...,
     ) -> int:
         """Like `start_backfill`, for the due times after one Unix time and up to another."""
     def get_backfill(self, name: str) -> Backfill | None:

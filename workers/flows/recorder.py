@@ -56,7 +56,7 @@ from coord.workers.jobs.job import encode_ending as encode_whole
 from coord.workers.jobs.lookup import JobStatus, find_all
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.quota_guard import accepted_work
-from coord.workers.jobs.run_info import inherit_run
+from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.steward.bulk_reads import read_keys
@@ -101,6 +101,7 @@ class Conduct:
         left: the last message of its run.
         refusal: why one of its writes has failed; no later one is made.
         is_mark_unstored: whether the job has a mark that only its verdict would store.
+        is_noted: whether the run of its schedule, if any, is known to have recorded steps.
         rewrites: how often this worker has changed the claimed key.
         enqueued: how many children it has enqueued under this claim.
         mark: the mark of its last write.
@@ -112,6 +113,7 @@ class Conduct:
     left: Leave = Factory(Leave)
     refusal: str = ""
     is_mark_unstored: bool = False
+    is_noted: bool = False
     rewrites: int = 0
     enqueued: int = 0
     mark: Mark | None = None
@@ -245,7 +247,8 @@ class Recorder:
         """
         conduct = self.conduct(held)
         writes = conduct.writes
-        if is_done and (last := _beside_ending(conduct, held.kv.key)) is not None:
+        may_skip = is_done and (conduct.is_noted or run_of(held.job) is None)
+        if may_skip and (last := _beside_ending(conduct, held.kv.key)) is not None:
             conduct.last_records = last if held.job.result_ttl_ms else ()
             if held in self._ready:
                 del self._ready[held]
@@ -350,13 +353,15 @@ class Recorder:
             ops.txn([_fence(held)], conduct.writes[0].ops)
             for held, conduct in zip(batch, conducts, strict=True)
         ]
+        steps = [*nested, *self._noting_runs(batch)]
         try:
-            replies = (await _retried(partial(self._client.txn, success=nested))).replies
+            replies = (await _retried(partial(self._client.txn, success=steps))).replies
         except CoordError as error:
             self._refused(conducts, error)
         else:
-            for conduct, reply in zip(conducts, replies, strict=True):
+            for conduct, reply in zip(conducts, replies[: len(nested)], strict=True):
                 assert isinstance(reply, TxnReply)
+                conduct.is_noted = True
                 conduct.refusal = conduct.refusal or ("" if reply.succeeded else LOST)
                 conduct.writes.popleft().then()
         self._under_way -= 1
@@ -364,6 +369,12 @@ class Recorder:
             self._go_on(held)
         self._send_ready()
         self._answered.set()
+
+    def _noting_runs(self, batch: list[Held]) -> list[TxnOp]:
+        """Return the operations that note the steps of runs; a transaction has each key once."""
+        found = (run_of(held.job) for held in batch if not self.conduct(held).is_noted)
+        runs = {(run.schedule, run.number): run for run in found if run}.values()
+        return [op for run in runs for op in note_steps(self._store.places, run, has_steps=True)]
 
     def _refused(self, conducts: list[Conduct], error: CoordError) -> None:
         for conduct in conducts:

@@ -44,6 +44,8 @@ class Interval(msgspec.Struct, frozen=True, omit_defaults=True):
         previous_unix_ms: when it begins; None for a run for "now", or from 0.3.0.
         params: those of its request; None without one, if the schedule has none, or from 0.4.0.
         continues: the failed pipeline that its run continues, instead of starting a new one.
+        removed: for that retry, the stages whose output clean-ups have deleted; None if not said.
+        replaces: a failed pipeline without recorded steps, which a retry may yet give some.
     """
 
     due_unix_ms: int
@@ -52,6 +54,8 @@ class Interval(msgspec.Struct, frozen=True, omit_defaults=True):
     previous_unix_ms: int | None = None
     params: dict[str, object] | None = None
     continues: str = ""
+    removed: tuple[str, ...] | None = None
+    replaces: str = ""
 
     @property
     def is_requested(self) -> bool:

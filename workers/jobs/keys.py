@@ -40,6 +40,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
     group/@run/SCHEDULE/N      how a run of a schedule has ended          value: RunOutcome
+    group/@run/SCHEDULE/N/steps   whether durable functions have recorded steps in that run
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: Act
@@ -249,6 +250,10 @@ class KeyLayout:
     def run_outcome(self, schedule: str, number: int) -> bytes:
         """Return the key of one of them."""
         return self.run_outcomes(schedule) + b"%016x" % number
+
+    def run_steps(self, schedule: str, number: int) -> bytes:
+        """Return the key that tells whether durable functions have recorded steps in a run."""
+        return self.run_outcome(schedule, number) + b"/steps"
 
     def limit(self, name: str) -> bytes:
         """Return the prefix of one limit."""

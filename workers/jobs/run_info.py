@@ -210,6 +210,19 @@ def record_outcome(
     return [ops.txn([ops.exists(firing)], [step])]
 
 
+def note_steps(places: KeyLayout, run: RunInfo | None, *, has_steps: bool) -> list[TxnOp]:
+    """Return the operations that note whether a run has recorded steps; the first note stays.
+
+    It outlasts the journals, for as long as the schedule remembers the run.
+    """
+    if run is None or not run.schedule:
+        return []
+    key = places.run_steps(run.schedule, run.number)
+    first = ops.txn([ops.missing(key)], [ops.put(key, msgspec.json.encode(has_steps))])
+    is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
+    return [ops.txn([is_forgotten], (), [first])]
+
+
 def record_job_outcome(
     places: KeyLayout, job_id: JobId, job: Job, ending: JobOutcome | None
 ) -> list[TxnOp]:

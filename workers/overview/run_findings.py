@@ -52,6 +52,11 @@ def _schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield warning(about, f"has skipped {which} because the previous run had not ended; {see}")
     elif state.last_skipped_unix_ms and now_unix_ms - state.last_skipped_unix_ms < RECENT_MS:
         yield note(about, f"has skipped due times: {state.skipped} so far, the last was {last}")
+    if state.dropped and now_unix_ms - state.dropped_unix_ms < RECENT_MS:
+        text = (
+            f"a program of an older version has dropped waiting due times: {state.dropped} so far"
+        )
+        yield warning(about, f"{text}; see coord schedule intervals {name} --holes")
     if health.backfill is not None:
         finding = warning if health.backfill.paused else note
         yield finding(about, backfill_text(health.backfill))

@@ -35,6 +35,7 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.schedules.store import Listed, ScheduleStore
+from coord.workers.schedules.stored_form import decode_backfill
 from coord.workers.steward.bulk_reads import read_keys
 
 STALLED_MS = DAY_MS  # without a stage that begins or ends
@@ -149,7 +150,7 @@ async def _schedules(site: Site, schedules: Sequence[Listed]) -> tuple[ScheduleH
 
     async def health(listed: Listed) -> ScheduleHealth:
         schedule, name = listed.schedule, listed.schedule.name
-        backfill = decode(backfills[name], Backfill) if name in backfills else None
+        backfill = decode_backfill(backfills[name]) if name in backfills else None
         missed = decode(late[name], MissedDeadline) if name in late else None
         is_overdue = missed is not None and await _is_overdue(site, schedule, missed)
         return ScheduleHealth(schedule, listed.state, backfill, missed, is_overdue, listed.revision)

@@ -13,6 +13,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
+from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
@@ -21,10 +22,12 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.site import Site
 from coord.workers.jobs.transitions import Move, purge_dead
 from coord.workers.pipelines.journals import forget_stopped
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of
 from coord.workers.pipelines.run import decode_run
+from coord.workers.pipelines.run_steps import remembering_steps
 from coord.workers.pipelines.spec import Stage
 from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import EarliestDueWatch, Tenure
@@ -52,6 +55,7 @@ async def forget_for_ever(term: Tenure, timer: Timer) -> None:
 async def _forget(
     term: Tenure, places: PipelineKeys, earliest: EarliestDueWatch, timer: Timer
 ) -> None:
+    site = Site(term.client, term.places, timer, ExpiryLeases(term.client, timer))
     while True:
         earliest.clear()
         head = await term.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)
@@ -59,19 +63,21 @@ async def _forget(
         times = [forget_unix_ms(places, kv.key) for kv in head.kvs]
         due = [kv for kv, time in zip(head.kvs, times, strict=True) if time <= now_unix_ms]
         for kv in due:
-            await _forget_one(term, places, kv)
+            await _forget_one(term, site, places, kv)
         if not due:
             await earliest.sleep(times[0] if times else None, timer)
 
 
-async def _forget_one(term: Tenure, places: PipelineKeys, entry: KeyValue) -> None:
+async def _forget_one(term: Tenure, site: Site, places: PipelineKeys, entry: KeyValue) -> None:
     pipeline = entry.key.rpartition(b"/")[2].decode(errors="replace")
     ended = only(await term.client.get(places.end(pipeline)))
     run = None if ended is None else decode_run(ended.value)
     # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
     guards = [term.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
     steps = removal(places, pipeline, run.once if run else "", run.info if run else None)
-    steps += [] if run is None else await tombstone(term.client, places, pipeline, run.name)
+    if run is not None:
+        steps += await tombstone(term.client, places, pipeline, run.name)
+        steps += await remembering_steps(site, pipeline, run)
     done = (await term.client.txn(guards, steps)).succeeded
     done = done and await clear(term.client, places, pipeline, guards)
     done = done and (await term.client.txn(guards, [ops.delete(entry.key)])).succeeded

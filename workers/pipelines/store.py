@@ -58,6 +58,7 @@ from coord.workers.pipelines.run import (
     decode_pipeline,
     decode_run,
 )
+from coord.workers.pipelines.run_steps import check_not_replaced, remembering_steps
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.pipelines.unique_keys import stages_holding_keys
@@ -299,7 +300,7 @@ class PipelineStore:
         definition: Pipeline | None = None,
     ) -> tuple[StageRetry, ...]:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
-        request = RetryRequest(stage, again, _names(removed))
+        request = RetryRequest(stage, again, stage_names(removed))
         return (await self._prepare_retry(pipeline, request, definition)).plan
 
     @recorded("pipeline", is_rare=True)
@@ -337,7 +338,7 @@ class PipelineStore:
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or the definition is invalid.
         """
-        request = RetryRequest(stage, again, _names(removed))
+        request = RetryRequest(stage, again, stage_names(removed))
         for _ in range(TRIES_MAX):
             retry = await self._prepare_retry(pipeline, request, definition)
             with if_permitted():
@@ -355,9 +356,13 @@ class PipelineStore:
         hook = self._before_start
         if definition is not None and hook is not None:
             definition = hook(definition)
-        return await prepare_retry(
+        retry = await prepare_retry(
             self.site, _checked(pipeline), request, definition, self._codecs, hooked=bool(hook)
         )
+        if not request.again:
+            with if_permitted():
+                await check_not_replaced(self.site, pipeline, retry.run)
+        return retry
 
     async def _warn_of_unique_keys(self, pipeline: str, ended: KeyValue, after: Run) -> None:
         """The keys are not freed, because a window promises at most one job within it."""
@@ -403,6 +408,7 @@ class PipelineStore:
         client = self.site.client
         steps = removal(self.places, pipeline, run.once, run.info)
         steps += await tombstone(client, self.places, pipeline, run.name)
+        steps += await remembering_steps(self.site, pipeline, run)
         reply = await client.txn([ops.missing(self.places.run(pipeline))], steps)
         if not reply.succeeded:
             raise PipelineRuns
@@ -458,8 +464,11 @@ class PipelineStore:
                         return run
 
 
-def _names(given: Collection[str] | None) -> Collection[str] | None:
-    return (given,) if isinstance(given, str) else given
+def stage_names(given: Collection[str] | None) -> tuple[str, ...] | None:
+    """Return the stages that an argument names; a text is one name."""
+    if given is None:
+        return None
+    return (given,) if isinstance(given, str) else tuple(sorted(given))
 
 
 def _checked(pipeline: str) -> str:

@@ -44,19 +44,21 @@ from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
 from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.dropped import dropped_event, dropped_since, with_dropped
 from coord.workers.schedules.expiry import expiring, expiry_unix_ms
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     active_job,
     read_schedules,
     refusal_event,
+    seen_with,
     skip_events,
     take,
 )
 from coord.workers.schedules.gaps import paused_until
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
-from coord.workers.schedules.repairs import continuing
+from coord.workers.schedules.repairs import check_replaceable, continuing
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
 from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, make_moves
@@ -153,7 +155,7 @@ class _Scheduler:
         moves: list[Move] = []
         for each in await self._knowing(names):
             known = await self._noting_retry(await self._without_ended_pipeline(each))
-            step = await self._step(known)
+            step = await self._report_dropped(known) or await self._step(known)
             if step is None:
                 assert known.state is not None
                 self._cache.remember(known)
@@ -207,6 +209,23 @@ class _Scheduler:
             self._is_upgraded = await all_know(term.client, term.places, Feature.REPAIRS)
         return self._is_upgraded
 
+    async def _report_dropped(
+        self, known: ScheduleSnapshot
+    ) -> tuple[ScheduleSnapshot, Move] | None:
+        """Return the step that reports the due times which 0.4.0 has dropped, if any."""
+        count, due_unix_ms = await dropped_since(self._term.client, self._places, known)
+        if not count:
+            return None
+        assert known.state is not None
+        now = self._timer.now_unix_ms()
+        state = with_dropped(known.state, count, now)
+        event = dropped_event(known.schedule, count, due_unix_ms, now)
+        log.warning(event.cause, schedule=known.schedule.name)
+        move, _ = take(self._places, known, Plan(state, backfill=known.backfill), now)
+        if await self._all_upgraded():
+            move = Move(move.compare, (*move.ops, emit(self._term.places, event)))
+        return evolve(known, state=state), move
+
     async def _step(self, known: ScheduleSnapshot) -> tuple[ScheduleSnapshot, Move] | None:
         """Return the next step of a schedule and its data afterwards; None if there is no step."""
         now = self._timer.now_unix_ms()
@@ -223,7 +242,7 @@ class _Scheduler:
             may_owe=may_owe,
         )
         if made is None:
-            if known.state is not None:
+            if known.state is not None and known.seen == seen_with(known, state):
                 return None
             made = Plan(state, backfill=known.backfill)
         made, retries, refusals = await self._with_retries(known.schedule, made, now)
@@ -263,14 +282,17 @@ class _Scheduler:
         fires, retries, events = [], [], list[TxnOp]()
         for fire in made.fires:
             try:
-                if fire.continues:
+                if failed := fire.continues or fire.replaces:
                     site = Site(self._term.client, self._term.places, self._timer, self._leases)
-                    retries.append(await continuing(site, schedule, fire.continues))
+                    if fire.continues:
+                        retries.append(await continuing(site, schedule, fire))
+                    else:
+                        await check_replaceable(site, failed)
                 fires.append(fire)
             except (PipelineRuns, NothingToRetry):
-                log.info("repaired meanwhile", schedule=schedule.name, pipeline=fire.continues)
+                log.info("repaired meanwhile", schedule=schedule.name, pipeline=failed)
             except (Refused, Misuse) as error:
-                log.warning("cannot be continued", pipeline=fire.continues, error=str(error))
+                log.warning("cannot be continued", pipeline=failed, error=str(error))
                 event = refusal_event(schedule, fire, str(error), now_unix_ms)
                 events.append(emit(self._term.places, event))
         return evolve(made, fires=tuple(fires)), retries, events
@@ -295,7 +317,8 @@ class _Scheduler:
         elif known.backfill is not None:
             self._check_now(name)
         else:
-            self._cache.remember(evolve(known, state_value=encode_state(state)))
+            stored = evolve(known, state_value=encode_state(state), seen=seen_with(known, state))
+            self._cache.remember(stored)
             if state.owed:  # its turn may have come while the step was under way
                 self._check_now(name)
             self._plan_next_check(known.schedule, state)

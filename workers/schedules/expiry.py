@@ -13,7 +13,13 @@ from coord.workers.schedules.times import next_due
 
 def deleting(at: ScheduleKeys, name: str) -> list[TxnOp]:
     """Return the operations that delete a schedule with its state and histories."""
-    single = (at.spec(name), at.state(name), at.backfill(name), at.missed_deadline(name))
+    single = (
+        at.spec(name),
+        at.state(name),
+        at.seen(name),
+        at.backfill(name),
+        at.missed_deadline(name),
+    )
     folders = (at.history(name), at.firings(name), at.space.run_outcomes(name))
     return [*map(ops.delete, single), *(ops.delete(each, prefix=True) for each in folders)]
 

@@ -2,6 +2,7 @@
 
 schedule/spec/NAME           its definition                              value: Schedule
 schedule/state/NAME          the state of its due times                  value: State
+schedule/seen/NAME           a copy of it that 0.4.0 leaves alone        value: Seen
 schedule/history/NAME/SEQ    each edit, in order                         value: Edit
 schedule/fired/NAME/N/ID     its last jobs, N is their number            value: Interval
 schedule/backfill/NAME       past due times to fire again                value: Backfill
@@ -10,6 +11,7 @@ schedule/late/NAME           the last deadline that it has missed        value: 
 receipt/@schedule/NAME/...   the idempotency key of a request, under a lease
 receipt/@schedule/NAME/request.ID   a run for the steward to start       value: RunRequest
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
+group/@run/NAME/N/steps      whether it has recorded durable steps       value: true or false
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 
 SEQ and ID are assigned by the store; ID is that of a job or of a pipeline. State and history remain
@@ -82,6 +84,10 @@ class ScheduleKeys:
     def state(self, name: str) -> bytes:
         """Return the key of its state."""
         return self.states + name.encode()
+
+    def seen(self, name: str) -> bytes:
+        """Return the key of the steward's copy of its state."""
+        return self.space.schedules + b"seen/" + name.encode()
 
     def history(self, name: str) -> bytes:
         """Return the prefix of its edits."""

@@ -4,7 +4,7 @@ A backfill is one key, which the steward advances in the transaction that starts
 """
 
 import logging
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Collection, Mapping, Sequence, Sized
 from contextlib import suppress
 from datetime import date, datetime
 from itertools import islice
@@ -42,12 +42,12 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.pipelines.store import PipelineStore
+from coord.workers.pipelines.store import PipelineStore, stage_names
 from coord.workers.schedules.edits import EditContext, read_history
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
 from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
 from coord.workers.schedules.owed import requested
-from coord.workers.schedules.repairs import Repairs, continuing
+from coord.workers.schedules.repairs import Repairs, Rerun, continuing
 from coord.workers.schedules.requested_runs import request_run
 from coord.workers.schedules.runs import read_firings, read_runs
 from coord.workers.schedules.schedule import (
@@ -142,6 +142,7 @@ async def run(
     params: Mapping[str, object] | None = None,
     revision: int | None = None,
     again: bool = False,
+    removed: Collection[str] | None = None,
 ) -> StartedId:
     """Start one run of a schedule; see `ScheduleStore.run`."""
     prefix = desk.places.standing(name)
@@ -150,11 +151,16 @@ async def run(
         schedule, site = known.schedule, site_of(desk)
         given, fire = _overrides(schedule, params or {}, desk.codecs), Interval(now, Cause.RUN)
         if due is not None:
-            last = await _record_of(desk, known, *await _only_interval(desk, schedule, due, now))
-            repairs = Repairs(site, schedule, desk.codecs, given, again=again)
+            firings = await read_firings(desk.client, desk.places, name)
+            times = await _only_interval(desk, schedule, firings, due, now)
+            last = await _record_of(desk, known, firings, *times)
+            if last.id == known.standing:  # better advice than that to repeat its steps
+                _check_free(known, overlap=overlap)
+            rerun = Rerun(given, again, stage_names(removed))
+            repairs = Repairs(site, known, firings, desk.codecs, rerun)
             fire = await repairs.next_run(last, Cause.RUN)
         fire = msgspec.structs.replace(fire, params=(fire.params or {}) | given)
-        retry = await continuing(site, schedule, fire.continues) if fire.continues else None
+        retry = await continuing(site, schedule, fire) if fire.continues else None
         move = run_now(desk.places, known, now, overlap=overlap, fire=fire, retry=retry)
         previous = ops.get(prefix, prefix=True, limit=1)
         try:
@@ -162,7 +168,8 @@ async def run(
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED or retry is not None:
                 raise
-            if (started := await _run_by_steward(site, known, fire, overlap=overlap)) is None:
+            _check_free(known, overlap=overlap)
+            if (started := await request_run(site, known, fire, overlap=overlap)) is None:
                 continue
             return started
         answer = reply.replies[0]
@@ -179,18 +186,18 @@ async def run(
     raise Contended
 
 
-async def _run_by_steward(
-    site: Site, known: ScheduleSnapshot, fire: Interval, *, overlap: bool
-) -> StartedId | None:
+def _check_free(known: ScheduleSnapshot, *, overlap: bool) -> None:
     if known.standing and not overlap and known.schedule.overlap is not Overlap.ALLOW:
         raise NotEnded(known.schedule.name, known.standing)
-    return await request_run(site, known, fire, overlap=overlap)
 
 
 async def _record_of(
-    desk: EditContext, known: ScheduleSnapshot, start_unix_ms: int, due_unix_ms: int
+    desk: EditContext,
+    known: ScheduleSnapshot,
+    firings: Sequence[Fired],
+    start_unix_ms: int,
+    due_unix_ms: int,
 ) -> IntervalRecord:
-    firings = await read_firings(desk.client, desk.places, known.schedule.name)
     known = evolve(known, backfill=None)  # its last run counts, even if another is to come
     return (await read_intervals(site_of(desk), known, firings, {due_unix_ms: start_unix_ms}))[0]
 
@@ -202,7 +209,8 @@ async def _warn_if_no_repair(desk: EditContext, known: ScheduleSnapshot, now_uni
         return
     # The run has started, and the caller must learn its id.
     with suppress(Unavailable), if_permitted():
-        if (await _record_of(desk, known, due, due)).state in FAILED:
+        firings = await read_firings(desk.client, desk.places, schedule.name)
+        if (await _record_of(desk, known, firings, due, due)).state in FAILED:
             log.warning(
                 "schedule %s: this run is for the time since the last due time, whose run did not "
                 "succeed; to repair that one, give --due %s (due=)",
@@ -223,11 +231,11 @@ def span(day: Day, zone: str) -> tuple[int, int]:
 
 
 async def _only_interval(
-    desk: EditContext, schedule: Schedule, day: Day, now_unix_ms: int
+    desk: EditContext, schedule: Schedule, firings: Sequence[Fired], day: Day, now_unix_ms: int
 ) -> tuple[int, int]:
     rule, about = schedule.rule, f"schedule {schedule.name!r}"
     first, last = span(day, rule.zone)
-    after, firings = max(first - 1, 0), await read_firings(desk.client, desk.places, schedule.name)
+    after = max(first - 1, 0)
     starts = (await _timeline(desk, schedule, firings)).interval_starts(after, last, 2)
     # A day may have been added to the rule afterwards, in order to run it.
     found = list(starts or islice(dues(rule, after, last), 2))
@@ -281,6 +289,7 @@ class BackfillRequest:
     by: str = ""
     revision: int | None = None
     again: bool = False
+    removed: Collection[str] | None = None
 
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
@@ -294,16 +303,36 @@ async def select_dues(
 ) -> dict[int, Interval | None]:
     """Return the due times that a backfill would run, oldest first.
 
-    With `failed` or `missing`, each has its record; otherwise the rule alone decides.
+    Each has its record, or None if that follows from the rule.
     """
     after, until = request.after_unix_ms, request.until_unix_ms
     check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= desk.timer.now_unix_ms():
         raise _invalid("a backfill needs a start before its end, and an end in the past")
-    if not (request.failed or request.missing):
+    is_plain = not (request.failed or request.missing)
+    if is_plain and request.again:
         return dict.fromkeys(_all_dues(known.schedule.rule, after, until))
     firings = await read_firings(desk.client, desk.places, known.schedule.name)
+    given = _overrides(known.schedule, request.params, desk.codecs)
+    rerun = Rerun(given, request.again, stage_names(request.removed), inherits=not is_plain)
+    repairs = Repairs(site_of(desk), known, firings, desk.codecs, rerun)
+    if is_plain:
+        every = _all_dues(known.schedule.rule, after, until)
+        if not await repairs.has_stakes():
+            return dict.fromkeys(every)
+        times = {due: interval_start(known.schedule.rule, due) for due in every}
+        chosen = await read_intervals(site_of(desk), evolve(known, backfill=None), firings, times)
+    else:
+        chosen = await _holes(desk, known, firings, request)
+    return {each.due_unix_ms: each for each in await repairs.next_runs(chosen, Cause.BACKFILL)}
+
+
+async def _holes(
+    desk: EditContext, known: ScheduleSnapshot, firings: Sequence[Fired], request: BackfillRequest
+) -> list[IntervalRecord]:
+    """Return the intervals that `failed` and `missing` select."""
+    after, until = request.after_unix_ms, request.until_unix_ms
     timeline = await _timeline(desk, known.schedule, firings)
     times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
     _check_count(times)
@@ -315,10 +344,7 @@ async def select_dues(
             f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
             "times"
         )
-    given = _overrides(known.schedule, request.params, desk.codecs)
-    repairs = Repairs(site_of(desk), known.schedule, desk.codecs, given, again=request.again)
-    chosen = (each for each in records if each.state in wanted)
-    return {each.due_unix_ms: each for each in await repairs.next_runs(chosen, Cause.BACKFILL)}
+    return [each for each in records if each.state in wanted]
 
 
 async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:
@@ -326,9 +352,9 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
     key, user = desk.places.backfill(name), await user_of(desk.client)
     for _ in range(TRIES_MAX):
         known = await known_schedule(desk, name, request.revision)
-        times = await select_dues(desk, known, request)
         if known.backfill is not None:
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
+        times = await select_dues(desk, known, request)
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
         if not times:
             return []
@@ -380,9 +406,13 @@ async def backfill(
     until_unix_ms: int,
     by: str,
     max_running: int | None = None,
+    *,
+    again: bool = False,
 ) -> int:
     """Store a backfill of all due times of a period, and return their number."""
-    request = BackfillRequest(after_unix_ms, until_unix_ms, max_running=max_running, by=by)
+    request = BackfillRequest(
+        after_unix_ms, until_unix_ms, max_running=max_running, by=by, again=again
+    )
     return len(await start_backfill(desk, name, request))
 
 

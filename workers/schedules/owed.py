@@ -61,12 +61,16 @@ def only_first(state: ScheduleState) -> ScheduleState:
     """Return a state in which all waiting due times but the first are skipped."""
     if not state.owed:
         return state
-    count = sum(
+    first = Owed(state.owed[0].first, first_owed(state))
+    return replace(state, owed=(first,), skipped=state.skipped + count_owed(state) - 1)
+
+
+def count_owed(state: ScheduleState) -> int:
+    """Return the number of due times that wait."""
+    return sum(
         1 + (count_dues(it.rule, it.first.due_unix_ms, it.last_unix_ms) if it.rule else 0)
         for it in state.owed
     )
-    first = Owed(state.owed[0].first, first_owed(state))
-    return replace(state, owed=(first,), skipped=state.skipped + count - 1)
 
 
 def owed_dues(state: ScheduleState) -> Iterator[int]:

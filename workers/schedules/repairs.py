@@ -1,36 +1,61 @@
-"""Decides how an interval runs again whose last run has failed.
+"""Decides how an interval runs again, for `run --due` and every kind of backfill.
 
-It gets the parameters of that run, and repeats no step that a durable function has recorded in it:
-the failed pipeline is then continued by the plan of a retry. Where that is not possible, or it is
-no longer known what was recorded, the request is refused, unless it asks for a repetition.
+The rule: steps that durable functions have recorded for an interval are repeated only if the
+request says `again`. A failed pipeline with such steps is continued by the plan of a retry. Any
+other run with steps refuses the request. So does one that may have had some, or may yet get some.
 """
 
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import accumulate, takewhile
 
+from attrs import field, frozen
 from msgspec.structs import replace
 
 from coord.errors import Refused
-from coord.workers.app.catalog import read_catalog
+from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import readable_params
-from coord.workers.errors import NothingToRetry, UnknownPipeline
+from coord.workers.errors import NothingToRetry, PipelineRuns, UnknownPipeline
 from coord.workers.jobs.features import Feature
-from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.intervals import Cause, Fired, Interval, last_runs
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
-from coord.workers.pipelines.journals import awaiting_retry, has_journals
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.run import RunState
-from coord.workers.pipelines.store import PipelineStore
+from coord.workers.pipelines.run_steps import found_steps, noted_steps
+from coord.workers.schedules.firing import ScheduleSnapshot
 from coord.workers.schedules.intervals import FAILED, IntervalRecord
+from coord.workers.schedules.owed import owed_by
+from coord.workers.schedules.runs import read_runs
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.times import iso
 
 _NAMED_MAX = 10  # further due times in a refusal
+_WITHOUT_RUN = {
+    "owed": "The schedule has yet to start its own run for it",
+    "unknown": "The history no longer tells whether it has had a run",
+}
+
+
+@frozen
+class Rerun:
+    """What a request says about running intervals again.
+
+    Attributes:
+        params: its parameters, as stored.
+        again: whether it may repeat recorded steps.
+        removed: for the pipelines that it continues; see `PipelineStore.retry`.
+        inherits: whether a failed interval also gets the parameters that it has failed with.
+    """
+
+    params: Mapping[str, object] = field(factory=dict)
+    again: bool = False
+    removed: tuple[str, ...] | None = None
+    inherits: bool = True
 
 
 class Repairs:
@@ -39,19 +64,27 @@ class Repairs:
     def __init__(
         self,
         site: Site,
-        schedule: Schedule,
+        known: ScheduleSnapshot,
+        firings: Iterable[Fired],
         codecs: Codecs | None,
-        params: Mapping[str, object],
-        *,
-        again: bool,
+        request: Rerun,
     ) -> None:
-        """Prepare; `params` are those of the request, and `again` allows it to repeat steps."""
         self._site = site
-        self._schedule = schedule
+        self._known = known
+        self._schedule = known.schedule
         self._codecs = codecs
-        self._params = dict(params)
-        self._again = again
-        self._may_be_durable: bool | None = None
+        self._request = request
+        self._last = last_runs(firings)
+        self._runs = list(self._last.values())
+        self._earliest = list(accumulate(map(_start, reversed(self._runs)), min))[::-1]
+        """For each of `_runs`, the earliest start of its interval and of all later ones."""
+        self._catalog: Catalog | None = None
+        self._noted: dict[int, bool] | None = None
+        self._is_durable: bool | None = None
+
+    async def has_stakes(self) -> bool:
+        """Tell whether any interval could be refused or continued without `again`."""
+        return await self._knows_durable() or any((await self._notes()).values())
 
     async def next_run(self, last: IntervalRecord, cause: Cause) -> Interval:
         """Return the record for another run of an interval, without the request's parameters.
@@ -59,29 +92,29 @@ class Repairs:
         Raises:
             Refused: the result could be wrong; the message names the due time and the way out.
         """
-        record = Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
-        if last.state not in FAILED:
+        request, record = self._request, Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
+        if last.state in FAILED and request.inherits:
+            params = _failed_params(self._schedule, last, request.params)
+            record = replace(record, params=params or None)
+        if request.again:
             return record
-        record = replace(record, params=_failed_params(self._schedule, last, self._params) or None)
-        if self._again or not await self._has_steps(last):
-            return record
-        if isinstance(last.id, JobId):
-            raise _repeats(last, f"Continue the failed job with `coord job retry {last.id}`")
-        await self._site.features.require(Feature.REPAIRS, "continuing a failed run")
-        retry = f"`coord pipeline retry {last.id}`"
-        try:
-            info = (await continuing(self._site, self._schedule, str(last.id))).run.info
-        except Refused as error:
-            way_out = f"Continue it with {retry} and the options for that command ({error})"
-            raise _repeats(last, way_out) from None
-        params = self._schedule.params | (record.params or {}) | self._params
-        had = info.params if info else {}
-        if readable_params(self._codecs, params) != readable_params(self._codecs, had):
-            way_out = (
-                f"The failed run had other parameters, and keeps them. Continue it with {retry}"
-            )
-            raise _repeats(last, way_out)
-        return replace(record, continues=str(last.id))
+        own = self._last.get(last.due_unix_ms)
+        for other in self._overlapping(last, own.number if own else 0):
+            (run,) = await read_runs(self._site, self._schedule, [other])
+            if await self._has_steps(last, other, run.state):
+                due = iso(run.due_unix_ms, run.zone)
+                raise _repeats(last, f"They are those of {run.id}, for the overlapping {due}")
+        if own is None:
+            if last.state in _WITHOUT_RUN and await self._may_be_durable():
+                raise _might_repeat(last, _WITHOUT_RUN[last.state])
+        elif await self._has_steps(last, own, last.state):
+            record = await self._continued(last, record)
+        elif last.state in FAILED and not isinstance(last.id, JobId):
+            is_at_risk = cause is Cause.BACKFILL and await self._may_be_durable()
+            record = replace(record, replaces=str(last.id) if is_at_risk else "")
+        if cause is Cause.RUN and self._is_backfilled(record) and await self._may_be_durable():
+            raise _might_repeat(last, "The backfill of the schedule has yet to start it")
+        return record
 
     async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
         """Return the records for several intervals.
@@ -96,60 +129,135 @@ class Repairs:
                 records.append(await self.next_run(last, cause))
             except Refused as error:
                 refused.append((last, error))
-                if len(refused) > _NAMED_MAX:
-                    break
         if not refused:
             return records
         (_, first), *others = refused
-        if not others:
-            raise first
-        named = ", ".join(f"{iso(it.due_unix_ms, it.zone)} ({it.id})" for it, _ in others)
-        more = ", and perhaps later ones" if len(others) == _NAMED_MAX else ""
-        raise Refused(f"{first}. Nothing was started. Also refused: {named}{more}", first.code)
+        text = f"{first}. Nothing was started"
+        if any(last.state == "done" for last, _ in refused):
+            text += "; --failed --missing leaves out the due times that have succeeded"
+        if others:
+            text += f". Also refused: {', '.join(_named(it) for it, _ in others[:_NAMED_MAX])}"
+        if more := others[_NAMED_MAX:]:
+            text += f", and {len(more)} more, up to {_named(more[-1][0])}"
+        raise Refused(text, first.code)
 
-    async def _has_steps(self, last: IntervalRecord) -> bool:
-        """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
-        site = self._site
-        with suppress(UnknownPipeline), if_permitted():
-            if not isinstance(last.id, JobId):
-                store, pipeline = PipelineStore(site.client, site.places, site.timer), str(last.id)
-                stages = (await store.status(pipeline)).stages
-                return any([await has_journals(site, pipeline, name) for name in stages])
-            if await find(site, last.id) is not None:
-                return bool(await awaiting_retry(site.client, site.places, [last.id]))
-        if self._may_be_durable is None:
-            self._may_be_durable = await _may_be_durable(site, self._schedule)
-        if self._may_be_durable:
-            raise Refused(
-                f"the failed run of {iso(last.due_unix_ms, last.zone)}, {last.id}, was deleted or "
-                "cannot be read, so a new one might repeat steps that its durable functions have "
-                "recorded; if that is safe, ask for it with --again (again=True)"
+    async def _continued(self, last: IntervalRecord, record: Interval) -> Interval:
+        """Return the record that continues the last run, which has steps; or refuse."""
+        if last.state not in FAILED:
+            how = "has succeeded" if last.state == "done" else f"is {last.state}"
+            raise _repeats(last, f"Its run {last.id} {how}")
+        if isinstance(last.id, JobId):
+            if last.state != "failed":
+                raise _repeats(last, f"Its job {last.id} is {last.state}")
+            raise _repeats(last, f"Continue the failed job with `coord job retry {last.id}`")
+        await self._site.features.require(Feature.REPAIRS, "continuing a failed run")
+        record = replace(record, continues=str(last.id), removed=self._request.removed)
+        retry = f"`coord pipeline retry {last.id}`"
+        try:
+            info = (await continuing(self._site, self._schedule, record)).run.info
+        except UnknownPipeline:
+            raise _repeats(last, f"Its run {last.id} was deleted, so it cannot continue") from None
+        except Refused as error:
+            way_out = (
+                f"Its run cannot continue as it is ({error}). This request takes --removed and "
+                f"--nothing-removed; the other options are those of {retry}"
             )
-        return False
+            raise _repeats(last, way_out) from None
+        params = {**self._schedule.params, **(record.params or {}), **self._request.params}
+        had = info.params if info else {}
+        if readable_params(self._codecs, params) != readable_params(self._codecs, had):
+            way_out = (
+                f"The failed run had other parameters, and keeps them. Continue it with {retry}"
+            )
+            raise _repeats(last, way_out)
+        return record
+
+    async def _has_steps(self, wanted: IntervalRecord, run: Fired, state: str) -> bool:
+        """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
+        found = (await self._notes()).get(run.number)
+        # Reading all jobs of many good runs is of no use where no function is durable.
+        if found is None and (state in FAILED or await self._knows_durable()):
+            with if_permitted():
+                found = await found_steps(self._site, run.job_id)
+        if not found and state in ("waiting", "running") and await self._may_be_durable():
+            raise _might_repeat(wanted, f"The run {run.job_id} has not ended")
+        if found is None and await self._may_be_durable():
+            raise _might_repeat(wanted, f"The run {run.job_id} was deleted or cannot be read")
+        return bool(found)
+
+    def _overlapping(self, wanted: IntervalRecord, after: int) -> Iterator[Fired]:
+        """Yield the runs above a number that have covered some of an interval by another rule."""
+        at = bisect_right(self._runs, wanted.start_unix_ms, key=lambda it: it.firing.due_unix_ms)
+        while at < len(self._runs) and self._earliest[at] < wanted.due_unix_ms:
+            run, at = self._runs[at], at + 1
+            if run.number > after and _start(run) < wanted.due_unix_ms:
+                yield run
+
+    def _is_backfilled(self, record: Interval) -> bool:
+        """Tell whether the current backfill will start a new run for an interval."""
+        backfill, due = self._known.backfill, record.due_unix_ms
+        coming = owed_by(backfill, self._schedule.rule) if backfill else ()
+        until = takewhile(lambda each: each.due_unix_ms <= due, coming)
+        return any(each.due_unix_ms == due and not each.continues for each in until)
+
+    async def _notes(self) -> dict[int, bool]:
+        if self._noted is None:
+            self._noted = await noted_steps(self._site, self._schedule.name, self._runs)
+        return self._noted
+
+    async def _may_be_durable(self) -> bool:
+        """Tell whether the schedule has a durable function, or its jobs have spawned one."""
+        if self._is_durable is None:
+            names = {job.name for _, job in self._schedule.kinds_of_jobs}
+            is_declared = await self._knows_durable(names)
+            self._is_durable = is_declared or any((await self._notes()).values())
+        return self._is_durable
+
+    async def _knows_durable(self, among: set[str] | None = None) -> bool:
+        if self._catalog is None:
+            self._catalog = await read_catalog(self._site.client, self._site.places)
+        return self._catalog.is_hidden or any(
+            known.version
+            for release in self._catalog.published
+            for name, known in release.functions.items()
+            if among is None or name in among
+        )
 
 
-async def continuing(site: Site, schedule: Schedule, pipeline: str) -> PreparedRetry:
-    """Return the retry of a failed run, with the definition that its schedule has now.
+async def continuing(site: Site, schedule: Schedule, record: Interval) -> PreparedRetry:
+    """Return the retry of the run that an interval continues, by the current definition.
 
     Raises:
         Refused: as for `PipelineStore.retry`; also if it has succeeded meanwhile.
     """
     if schedule.pipeline is None:
         raise Refused("the schedule no longer starts a pipeline")
-    retry = await prepare_retry(site, pipeline, RetryRequest(), schedule.pipeline)
+    request = RetryRequest(removed=record.removed)
+    retry = await prepare_retry(site, record.continues, request, schedule.pipeline)
     if retry.run.state is RunState.DONE:
         raise NothingToRetry
     return retry
 
 
-async def _may_be_durable(site: Site, schedule: Schedule) -> bool:
-    catalog = await read_catalog(site.client, site.places)
-    return catalog.is_hidden or any(
-        known.version
-        for release in catalog.published
-        for _, job in schedule.kinds_of_jobs
-        if (known := release.functions.get(job.name))
-    )
+async def check_replaceable(site: Site, pipeline: str) -> None:
+    """Check that no retry has taken up a failed run since a backfill found no steps in it.
+
+    Raises:
+        PipelineRuns: it is running.
+        Refused: it has recorded steps by now.
+    """
+    if (await site.client.get(PipelineKeys(site.places).run(pipeline), count_only=True)).count:
+        raise PipelineRuns
+    if await found_steps(site, pipeline):
+        raise Refused("it was retried meanwhile, and has recorded steps since")
+
+
+def _start(run: Fired) -> int:
+    return run.firing.previous_unix_ms or run.firing.due_unix_ms - 1
+
+
+def _named(last: IntervalRecord) -> str:
+    return f"{iso(last.due_unix_ms, last.zone)} ({last.id or last.state})"
 
 
 def _failed_params(
@@ -169,4 +277,11 @@ def _repeats(last: IntervalRecord, way_out: str) -> Refused:
         f"a new run for {iso(last.due_unix_ms, last.zone)} would repeat steps that durable "
         f"functions have recorded. {way_out}. To repeat the whole run instead, give this "
         "request --again (again=True)"
+    )
+
+
+def _might_repeat(last: IntervalRecord, why: str) -> Refused:
+    return Refused(
+        f"a new run for {iso(last.due_unix_ms, last.zone)} might repeat steps of durable "
+        f"functions. {why}. If that is safe, give this request --again (again=True)"
     )

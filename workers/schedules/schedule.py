@@ -330,6 +330,8 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
         holder: the interval of the last run that took the unique key, if due times wait for it
             whatever the policy: it was requested for the past, or such runs have delayed it.
         coming: the first interval after an edit, which begins where the earlier rule has ended.
+        dropped: how many of the `missed` were waiting when a program of 0.4.0 dropped them.
+        dropped_unix_ms: when the steward has last noticed that; 0 for never.
     """
 
     settled_unix_ms: int
@@ -346,11 +348,20 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     owed: tuple[Owed, ...] = ()
     holder: Interval | None = None
     coming: Interval | None = None
+    dropped: int = 0
+    dropped_unix_ms: int = 0
 
     @property
     def is_held_by_the_past(self) -> bool:
         """Whether the last run that took the unique key was requested for the past."""
         return self.holder is not None and self.holder.is_for_the_past
+
+
+class Seen(msgspec.Struct, frozen=True):
+    """The state after the steward's last step, and the revision that its schedule had then."""
+
+    revision: int
+    state: ScheduleState
 
 
 class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -432,9 +443,18 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
-Kept = Schedule | Edit | ScheduleState | Interval | Backfill | Deadline | MissedDeadline
+Kept = Schedule | Edit | ScheduleState | Seen | Interval | Backfill | Deadline | MissedDeadline
 T = TypeVar(
-    "T", Schedule, Edit, ScheduleState, Interval, Backfill, Deadline, MissedDeadline, RunOutcome
+    "T",
+    Schedule,
+    Edit,
+    ScheduleState,
+    Seen,
+    Interval,
+    Backfill,
+    Deadline,
+    MissedDeadline,
+    RunOutcome,
 )
 
 _json = msgspec.json.Encoder()
@@ -445,6 +465,7 @@ _DECODERS: dict[type, tuple[Any, Any]] = {
         Schedule,
         Edit,
         ScheduleState,
+        Seen,
         Interval,
         Backfill,
         Deadline,

@@ -38,6 +38,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.receipts import Receipts, check_key, created_id
 from coord.workers.jobs.run_info import local_time, plain_params
 from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.pipelines.store import stage_names
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
 from coord.workers.schedules import gaps, manual_runs
@@ -475,6 +476,7 @@ class ScheduleStore:
         params: Mapping[str, object] | None = None,
         revision: int | None = None,
         again: bool = False,
+        removed: Collection[str] | None = None,
         idempotency_key: str | None = None,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
@@ -486,8 +488,10 @@ class ScheduleStore:
             due: the past due time to run for, or its day if that has only one; None for now.
             params: values for some of the schedule's parameters. A due time whose last run did
                 not succeed also gets those that were given for that run.
-            again: start anew even if durable functions have recorded steps in the failed last run
-                of `due`. Otherwise that pipeline is continued, as by a retry.
+            again: start anew even if that repeats steps that durable functions have recorded for
+                `due`. Otherwise a failed pipeline with such steps is continued, as by a retry,
+                and any other run with such steps refuses the call.
+            removed: for a pipeline that is continued; see `PipelineStore.retry`.
             idempotency_key: for 24 hours, this user's calls with this key start only one run, and
                 all return its id.
 
@@ -508,6 +512,7 @@ class ScheduleStore:
             "params": params,
             "revision": revision,
             "again": again,
+            "removed": stage_names(removed),
         }
         if idempotency_key is None:
             return await self._run(name, self._desk, given)
@@ -540,12 +545,15 @@ class ScheduleStore:
         missing: bool = False,
         params: Mapping[str, object] | None = None,
         again: bool = False,
+        removed: Collection[str] | None = None,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
         known = await known_schedule(self._desk, name)
         zone = known.schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
-        request = BackfillRequest(*period, failed, missing, params=params or {}, again=again)
+        request = BackfillRequest(
+            *period, failed, missing, params=params or {}, again=again, removed=removed
+        )
         times = await manual_runs.select_dues(self._desk, known, request)
         return tuple(local_time(due, zone) for due in times)
 
@@ -563,6 +571,7 @@ class ScheduleStore:
         by: str = "",
         revision: int | None = None,
         again: bool = False,
+        removed: Collection[str] | None = None,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
@@ -580,8 +589,7 @@ class ScheduleStore:
                 allows overlap.
             params: values for some of the schedule's parameters.
             by: who requests it.
-            again: with `failed`, start anew even where durable functions have recorded steps in
-                the failed run. Otherwise those pipelines are continued, as by a retry.
+            again, removed: as for `run`. One refused due time refuses the whole backfill.
 
         Returns:
             The due times, in the schedule's zone. If there is none, no backfill is started.
@@ -597,7 +605,7 @@ class ScheduleStore:
         zone = (await self.find(name)).schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
         request = BackfillRequest(
-            *period, failed, missing, max_running, params or {}, by, revision, again
+            *period, failed, missing, max_running, params or {}, by, revision, again, removed
         )
         times = await manual_runs.start_backfill(self._desk, name, request)
         return tuple(local_time(due, zone) for due in times)
@@ -611,6 +619,7 @@ class ScheduleStore:
         *,
         by: str = "",
         max_running: int | None = None,
+        again: bool = False,
     ) -> int:
         """Like `start_backfill`, for the due times after one Unix time and up to another.
 
@@ -618,7 +627,9 @@ class ScheduleStore:
             The number of runs.
         """
         desk = self._desk
-        return await manual_runs.backfill(desk, name, after_unix_ms, until_unix_ms, by, max_running)
+        return await manual_runs.backfill(
+            desk, name, after_unix_ms, until_unix_ms, by, max_running, again=again
+        )
 
     async def get_backfill(self, name: str) -> Backfill | None:
         """Return the backfill of a schedule with its progress; None if none is in progress.

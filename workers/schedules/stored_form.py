@@ -2,14 +2,23 @@
 
 Decisions use only the records of intervals. What 0.4.0 needs of them is copied into its fields on
 writing. It drops the records whenever it writes, and only then are they made from its fields.
+
+A backfill whose runs would be wrong without its records is wrapped, so that 0.4.0 cannot read it.
+That release then neither starts its runs nor rewrites it.
 """
 
+import msgspec
 from msgspec.structs import replace
 
+from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.schedules.owed import first_owed
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
 from coord.workers.schedules.times import interval_start
+
+
+class _Wrapped(msgspec.Struct, frozen=True):
+    repairs: Backfill
 
 
 def with_old_fields(state: ScheduleState) -> ScheduleState:
@@ -50,13 +59,19 @@ def encode_backfill(backfill: Backfill) -> bytes:
     Raises:
         Misuse: it is too large.
     """
-    return encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
+    value = encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
+    needs_records = any(each.continues or each.params for each in backfill.intervals)
+    return b'{"repairs":%b}' % value if needs_records else value
 
 
 def decode_backfill(value: bytes) -> Backfill | None:
     """Return a backfill; None if the value is not one."""
-    stored = decode(value, Backfill)
-    if stored is None or stored.intervals:
+    if (stored := decode(value, Backfill)) is None:
+        try:
+            return msgspec.json.decode(value, type=_Wrapped).repairs
+        except UNREADABLE:
+            return None
+    if stored.intervals:
         return stored
     starts = stored.interval_starts.items()
     records = (Interval(due, Cause.BACKFILL, 0, start) for due, start in starts)

@@ -11,6 +11,7 @@ from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.pipeline_show import show, wait
 from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.cli.jobs.redraw import shown, watch_option
+from coord.cli.jobs.removed_options import removed_options, removed_stages
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
@@ -207,13 +208,7 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
     "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
 )
 @click.option("--overlap", is_flag=True, help="Also beside another run of its schedule.")
-@click.option(
-    "--removed",
-    multiple=True,
-    metavar="STAGE",
-    help="A stage whose output a clean-up has deleted, to be made again. Repeatable.",
-)
-@click.option("--nothing-removed", is_flag=True, help="The clean-up has deleted nothing needed.")
+@removed_options
 @click.option(
     "--definition",
     metavar="SOURCE",
@@ -236,12 +231,7 @@ async def retry(
         coord pipeline retry ID --stage parse --dry-run
         coord pipeline retry ID --stage load --again
     """
-    if options["removed"] and options["nothing_removed"]:
-        raise click.UsageError("give only one of --removed and --nothing-removed")
-    asked: dict[str, Any] = {
-        "again": again,
-        "removed": options["removed"] or (() if options["nothing_removed"] else None),
-    }
+    asked: dict[str, Any] = {"again": again, "removed": removed_stages(options)}
     if options["definition"]:
         async with using_catalog(store.client, store.places, checks=True) as catalog:
             asked["definition"] = find_pipeline(options["definition"], catalog)

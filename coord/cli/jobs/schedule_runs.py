@@ -7,11 +7,13 @@ from typing import Any
 import click
 
 from coord.cli.jobs.confirmation import YES, confirm
+from coord.cli.jobs.removed_options import removed_options, removed_stages
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.jobs.schedule_store import this_person, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.run_info import due_text
+from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.schedule import BACKFILL_MAX
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.views.run_text import (
@@ -30,7 +32,7 @@ ASK_FROM = 100  # due times of a backfill without confirmation
 _AGAIN = click.option(
     "--again",
     is_flag=True,
-    help="Start a failed due time anew, even if that repeats steps of durable functions.",
+    help="Start anew, even if that repeats recorded steps of durable functions.",
 )
 
 
@@ -40,6 +42,7 @@ _AGAIN = click.option(
 @param_option
 @click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
 @_AGAIN
+@removed_options
 @click.option(
     "--idempotency-key",
     metavar="KEY",
@@ -54,14 +57,14 @@ async def run(
     due: str | None,
     params: Sequence[str],
     overlap: bool,
-    again: bool,
     idempotency_key: str | None,
+    **options: Any,
 ) -> None:
     """Start the job or pipeline of a schedule now, paused or not, and print its id.
 
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
-    times do not change. If durable functions have recorded steps in the failed pipeline of --due,
-    that pipeline is continued.
+    times do not change. Steps that durable functions have recorded for --due are repeated only with
+    --again: a failed pipeline with such steps is continued, and a successful day is refused.
 
     \b
     Example:
@@ -70,7 +73,13 @@ async def run(
     """
     given = parse_params(params, (await store.find(name)).schedule.params)
     job_id = await store.run(
-        name, overlap=overlap, due=due, params=given, again=again, idempotency_key=idempotency_key
+        name,
+        overlap=overlap,
+        due=due,
+        params=given,
+        again=options["again"],
+        removed=removed_stages(options),
+        idempotency_key=idempotency_key,
     )
     if form is Format.JSON:
         print_json({"name": name, "job": str(job_id)})
@@ -142,6 +151,7 @@ async def intervals(
 @click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
 @click.option("--missing", is_flag=True, help="Only due times that never had a run.")
 @_AGAIN
+@removed_options
 @click.option(
     "--max-running",
     type=click.IntRange(0, BACKFILL_MAX),
@@ -162,8 +172,9 @@ async def backfill(
 
     This includes due times that have already run, unless --failed or --missing is given. Days and
     times without an offset are in the schedule's zone. More than a hundred runs need confirmation.
-    `coord schedule runs` shows the progress. --failed continues the pipelines in which durable
-    functions have recorded steps, and starts the others anew.
+    `coord schedule runs` shows the progress. Steps that durable functions have recorded are
+    repeated only with --again: failed pipelines with such steps are continued, and due times that
+    have succeeded with them are named in a refusal.
 
     \b
     Example:
@@ -185,7 +196,10 @@ async def _start(
 ) -> None:
     selection = {key: options[key] for key in ("first", "last", "failed", "missing", "again")}
     selection["params"] = parse_params(options["params"], (await store.find(name)).schedule.params)
+    selection["removed"] = removed_stages(options)
     dues = await store.plan_backfill(name, **selection)
+    if options["failed"] or options["missing"]:
+        _print_left_out(await store.intervals(name, options["first"], options["last"]), dues)
     if options["dry_run"]:
         _print_dues(form, name, dues, is_dry=True)
         return
@@ -197,6 +211,14 @@ async def _start(
         name, **selection, max_running=options["max_running"], by=this_person()
     )
     _print_dues(form, name, dues, is_dry=False)
+
+
+def _print_left_out(period: Sequence[IntervalRecord], dues: Sequence[datetime]) -> None:
+    chosen = {due.timestamp() for due in dues}  # by the local time, a repeated hour would be equal
+    others = [each for each in period if each.due.timestamp() not in chosen]
+    for state in sorted({each.state for each in others}):
+        lines = due_lines([each.due for each in others if each.state == state])
+        click.echo(f"left out as {state}: {', '.join(lines)}", err=True)
 
 
 def _print_dues(form: Format, name: str, dues: Sequence[datetime], *, is_dry: bool) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local_cluster import wait_for
-from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal
+from coord.workers import Cron, Job, Overlap, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.chore import ScheduleChore
@@ -166,6 +166,32 @@ def test_run_again_starts_anew_only_with_its_switch(served: Served, page: Page, 
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
     assert page.run("return window.sent.again") is anew
+
+
+@pytest.mark.long
+def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
+    served: Served, page: Page
+) -> None:
+    schedule = Schedule("nightly", Job("send"), YEARLY, "mail", overlap=Overlap.ALLOW)
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).run("nightly", due="2020-07-01"))
+    served.do(lambda jobs: jobs.client.put(jobs.places.run_steps("nightly", 1), "true"))
+    done = '{"state": "done"}'
+    served.do(lambda jobs: jobs.client.put(jobs.places.run_outcome("nightly", 1), done))
+    page.open(f"{served.address}/schedules/nightly")
+    page.confirm("button", "Run again")
+    page.wait_for("body", "would repeat steps")
+    page.choose("[name=first]", "2020-01-01")
+    page.click("button", "Backfill these days")
+    page.wait_for("body", "Nothing was started")
+    page.choose("[name=steps]", "repeat")
+    page.click("button", "Backfill these days")
+    page.click("dialog button", "Start the backfill")
+    page.wait_for("button", "Pause the backfill")
+    page.click("button", "Run again")
+    page.click("dialog label", "Start anew")
+    page.click("dialog button", "Run again")
+    page.wait_for("td .badge", "waiting")
 
 
 @pytest.mark.long

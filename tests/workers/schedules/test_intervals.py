@@ -8,6 +8,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import Refused
@@ -24,6 +25,7 @@ from coord.workers.schedules.schedule import (
     Owed,
     Schedule,
     ScheduleState,
+    Seen,
     decode,
     encode,
 )
@@ -281,9 +283,25 @@ BACKFILL = Backfill(1, 9, only=(3,), interval_starts={3: 1}, intervals=(FAILED,)
 
 def test_the_stored_forms_stay_readable() -> None:
     lines = (GOLDEN / "schedule-intervals-2.jsonl").read_bytes().splitlines()
-    assert [encode_state(STATE), encode(FAILED), encode_backfill(BACKFILL)] == lines
+    assert [encode_state(STATE), encode(FAILED)] == lines[:2]
     assert (decode_state(lines[0], RULE), decode(lines[1], Interval)) == (STATE, FAILED)
     assert decode_backfill(lines[2]) == BACKFILL
+
+
+def test_repairs_and_dropped_due_times_stay_readable() -> None:
+    lines = (GOLDEN / "schedule-repairs-1.jsonl").read_bytes().splitlines()
+    records = replace(FAILED, removed=()), Interval(6, Cause.BACKFILL, 0, 3, replaces="1" * 20)
+    backfill = Backfill(1, 9, only=(3, 6), interval_starts={3: 1, 6: 3}, intervals=records)
+    state = ScheduleState(10, missed=2, dropped=2, dropped_unix_ms=11)
+    assert [encode_backfill(backfill), encode_state(state), encode(Seen(7, state))] == lines
+    assert decode(lines[2], Seen) == Seen(7, state)
+    assert (decode_backfill(lines[0]), decode_state(lines[1], RULE)) == (backfill, state)
+
+
+@pytest.mark.parametrize("record", [replace(FAILED, params=None), replace(FAILED, continues="")])
+def test_the_previous_release_cannot_take_a_repair_for_a_plain_backfill(record: Interval) -> None:
+    stored = json.loads(encode_backfill(replace(BACKFILL, intervals=(record,))))
+    assert not {"after_unix_ms", "until_unix_ms"} & stored.keys()  # it requires both
 
 
 def test_the_records_are_made_from_what_the_previous_release_keeps_of_them() -> None:
@@ -295,6 +313,7 @@ def test_the_records_are_made_from_what_the_previous_release_keeps_of_them() -> 
     assert state is not None
     assert (state.owed, state.coming) == ((Owed(STATE.owed[0].first, 3),), STATE.coming)
     assert state.is_held_by_the_past
-    backfill = decode_backfill(rewritten(encode_backfill(BACKFILL)))
+    plain = replace(BACKFILL, intervals=(Interval(3, Cause.BACKFILL, 0, 1, replaces="1" * 20),))
+    backfill = decode_backfill(rewritten(encode_backfill(plain)))
     assert backfill is not None
     assert backfill.intervals == (Interval(3, Cause.BACKFILL, 0, 1),)

@@ -1,6 +1,7 @@
-"""`run --due` and `backfill --failed` repeat no recorded step, unless they are asked to."""
+"""No way of running an interval again repeats a recorded step, unless it is asked to."""
 
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -18,6 +19,7 @@ from coord.workers import (
     Stage,
     listed,
 )
+from coord.workers.errors import NotEnded
 
 app = App()
 effects: list[str] = []
@@ -55,6 +57,12 @@ def load(ctx: Context, table: str = "load") -> None:
     effects.append(f"{table} {ctx.run.day.day}")
 
 
+@app.job
+def hand_on(ctx: Context, is_slow: bool) -> None:
+    for _ in range(3):
+        ctx.spawn(bill_slowly.call() if is_slow else bill.call())
+
+
 @app.on_event("schedule.skipped")
 def alert(event: LifecycleEvent) -> None:
     events.append(event)
@@ -90,11 +98,21 @@ def backfill(**options: Any) -> None:
     app.schedules.start_backfill("s", "2026-01-01", failed=True, **options)
 
 
-both_ways = pytest.mark.parametrize("repair", [run_due, backfill])
+def plain_backfill(**options: Any) -> None:
+    app.schedules.start_backfill("s", "2026-01-01", **options)
+
+
+def backfill_by_times(**options: Any) -> None:
+    first = round(datetime(2026, 1, 1, tzinfo=UTC).timestamp() * 1000)
+    app.schedules.backfill("s", first, first + 2 * 3_600_000, **options)
+
+
+every_way = pytest.mark.parametrize("repair", [run_due, backfill, plain_backfill])
+reruns = pytest.mark.parametrize("rerun", [run_due, plain_backfill, backfill_by_times])
 Repair = Callable[..., None]
 
 
-@both_ways
+@every_way
 @pytest.mark.parametrize(("again", "then"), [(False, ["load 1"]), (True, ["charge 1", "load 1"])])
 def test_a_charge_is_repeated_only_on_request(
     kit: Kit, repair: Repair, again: bool, then: list[str]
@@ -122,7 +140,7 @@ def test_failed_nights_are_continued_in_order_with_the_current_definition(
     assert app.schedules.get_backfill("s") is None
 
 
-@both_ways
+@every_way
 def test_other_parameters_are_refused(kit: Kit, repair: Repair) -> None:
     declare()
     fail(kit)
@@ -132,7 +150,7 @@ def test_other_parameters_are_refused(kit: Kit, repair: Repair) -> None:
     assert effects == []
 
 
-@both_ways
+@every_way
 def test_what_a_retry_refuses_is_refused(kit: Kit, repair: Repair) -> None:
     declare(Stage("tidy", listed(load.call("tidy")), after=("load",), when="always"))
     broken.add(1)
@@ -159,7 +177,7 @@ def test_a_continued_run_is_answered_with_its_id(kit: Kit, key: str | None) -> N
         assert app.schedules.run("s", due="2026-01-01", idempotency_key=key) == failed
 
 
-@both_ways
+@every_way
 def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
     kit: Kit, repair: Repair
 ) -> None:
@@ -177,7 +195,7 @@ def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
     assert sorted(effects) == ["charge 1", "load 1"]
 
 
-@both_ways
+@every_way
 def test_a_deleted_run_is_not_taken_for_one_without_steps(kit: Kit, repair: Repair) -> None:
     declare()
     fail(kit)
@@ -186,7 +204,7 @@ def test_a_deleted_run_is_not_taken_for_one_without_steps(kit: Kit, repair: Repa
         repair()
 
 
-@both_ways
+@every_way
 def test_a_single_durable_job_is_left_to_its_retry(kit: Kit, repair: Repair) -> None:
     app.schedule("s", "0 1 * * *", bill.call(fails=True))
     fail(kit)
@@ -212,3 +230,183 @@ def test_runs_that_change_while_the_backfill_waits_are_left_out(kit: Kit) -> Non
     assert [(it.subject, "cannot be continued" in it.cause) for it in events] == [
         (deleted.id, True)
     ]
+
+
+# --- days that have succeeded, or have not ended --------------------------------------------------
+
+
+def load_then_bill(*more: Stage, **settings: Any) -> None:
+    stages = Stage("load", listed(load.call())), Stage("bill", listed(bill.call()), after=("load",))
+    app.schedule("s", "0 1 * * *", Pipeline("p", (*stages, *more), **settings))
+
+
+def forget_notes(kit: Kit) -> None:
+    """Make the runs look like those of 0.4.0."""
+    notes = kit.client.get("coord/group/@run/s/", prefix=True).kvs
+    assert [kit.client.delete(kv.key) for kv in notes if kv.key.endswith(b"/steps")]
+
+
+@reruns
+@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("kind", ["pipeline", "job"])
+def test_a_good_day_is_charged_again_only_on_request(
+    kit: Kit, rerun: Repair, kind: str, is_old: bool
+) -> None:
+    if kind == "job":
+        app.schedule("s", "0 1 * * *", bill.call())
+    else:
+        declare()
+    kit.advance(hours=2)
+    if is_old:
+        forget_notes(kit)
+    with pytest.raises(Refused, match=r"2026-01-01.* would repeat .* has succeeded.*--again"):
+        rerun()
+    kit.run()
+    assert effects.count("charge 1") == 1
+    rerun(again=True)
+    kit.run()
+    assert effects.count("charge 1") == 2
+
+
+@reruns
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_day_without_steps_runs_again_although_the_schedule_has_become_durable(
+    kit: Kit, rerun: Repair, is_forgotten: bool
+) -> None:
+    stages = (Stage("load", listed(load.call())),)
+    app.schedule("s", "0 1 * * *", Pipeline("p", stages, keep_ms=2 * 3_600_000))
+    kit.advance(hours=4 if is_forgotten else 2)
+    assert len(app.pipelines.list(ended=True)) == (not is_forgotten)
+    load_then_bill()
+    rerun()
+    kit.run()
+    assert effects == ["load 1", "load 1", "charge 1"]
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_the_history_remembers_the_steps_of_a_forgotten_run(kit: Kit, is_old: bool) -> None:
+    load_then_bill(keep_ms=2 * 3_600_000)
+    kit.advance(hours=2)
+    if is_old:
+        forget_notes(kit)
+    kit.advance(hours=2)
+    assert app.pipelines.list(ended=True) == []
+    assert kit.client.get(f"coord/group/@run/s/{1:016x}/steps").kvs[0].value == b"true"
+    with pytest.raises(Refused, match="would repeat"):
+        run_due()
+
+
+def test_a_run_that_an_older_version_has_forgotten_may_have_had_steps(kit: Kit) -> None:
+    declare()
+    kit.advance(hours=2)
+    app.pipelines.remove(app.schedules.runs("s")[0].id)
+    forget_notes(kit)
+    with pytest.raises(Refused, match=r"might repeat.*was deleted"):
+        run_due()
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_a_day_beyond_the_history_is_refused_only_for_durable_work(
+    kit: Kit, is_durable: bool
+) -> None:
+    app.schedule("s", "0 1 * * *", bill.call() if is_durable else load.call(), keep_runs=10)
+    kit.advance(days=11, hours=2)
+    if is_durable:
+        with pytest.raises(
+            Refused, match=r"history no longer tells.*, and 1 more, up to 2026-01-12"
+        ):
+            plain_backfill()
+    else:
+        plain_backfill()
+    kit.run()
+    assert len(effects) == (12 if is_durable else 24)
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_the_steps_of_a_spawned_function_count(kit: Kit, is_slow: bool) -> None:
+    app.schedule("s", "0 1 * * *", hand_on.call(is_slow))
+    kit.advance(minutes=70)
+    assert (effects, app.schedules.runs("s")[0].state) == (["charge 1"] * 3, "done")
+    with pytest.raises(Refused, match="would repeat"):
+        run_due()
+
+
+def test_a_refused_backfill_names_the_good_days_and_the_way_around_them(kit: Kit) -> None:
+    load_then_bill()
+    broken.add(2)
+    kit.advance(days=2, hours=2)
+    broken.clear()
+    effects.clear()
+    with pytest.raises(Refused, match=r"01-01.*--failed --missing.*refused: 2026-01-03\S+ \S+$"):
+        app.schedules.plan_backfill("s", "2025-12-31")
+    plain_backfill(failed=True, missing=True)
+    kit.run()
+    assert effects == ["load 2", "charge 2"]
+
+
+def test_a_backfill_by_another_rule_does_not_charge_the_same_time_again(kit: Kit) -> None:
+    declare()
+    kit.advance(hours=12)
+    app.schedules.edit("s", cron="0 3 * * *")
+    with pytest.raises(Refused, match=r"2026-01-01T03.*overlapping 2026-01-01T01"):
+        plain_backfill()
+    assert len(app.schedules.start_backfill("s", "2025-12-28", "2025-12-30")) == 3
+
+
+def test_a_day_that_has_yet_to_charge_gets_no_second_run(kit: Kit) -> None:
+    pipeline = Pipeline("p", (Stage("bill", listed(bill.call()), gate=Signal("go")),))
+    app.schedule("s", "0 1 * * *", pipeline, overlap="queue_all")
+    kit.advance(days=1, hours=2)
+    with pytest.raises(NotEnded):
+        run_due()
+    with pytest.raises(Refused, match=r"has not ended.*Also refused: 2026-01-02\S+ \(owed\)"):
+        plain_backfill()
+    with pytest.raises(Refused, match="has yet to start its own run"):
+        app.schedules.run("s", due="2026-01-02", overlap=True)
+    app.schedules.start_backfill("s", "2025-12-30", "2025-12-31")
+    with pytest.raises(Refused, match="backfill of the schedule has yet to start it"):
+        app.schedules.run("s", due="2025-12-31", overlap=True)
+
+
+def test_a_failed_run_is_not_retried_after_another_has_charged_its_day(kit: Kit) -> None:
+    load_then_bill()
+    broken.add(1)
+    kit.advance(hours=2)
+    broken.clear()
+    run_due()
+    kit.run()
+    failed, good = (each.id for each in app.schedules.runs("s"))
+    with pytest.raises(Refused, match=rf"another run since, {good}.*--stage load --again"):
+        app.pipelines.retry(failed)
+    app.pipelines.retry(failed, "load", again=True)
+    kit.run()
+    assert effects == ["load 1", "charge 1"] * 2
+
+
+def test_a_backfill_leaves_out_a_day_that_a_retry_has_charged_meanwhile(kit: Kit) -> None:
+    load_then_bill()
+    broken.add(1)
+    kit.advance(hours=2)
+    broken.clear()
+    failed = app.schedules.runs("s")[0].id
+    load_then_bill(Stage("hold", listed(load.call("hold")), gate=Signal("go")))
+    holding = app.schedules.run("s", due="2025-12-31")
+    backfill()
+    app.pipelines.retry(failed, overlap=True)
+    kit.run()
+    app.pipelines.signal(holding, "go")
+    kit.run()
+    assert app.schedules.get_backfill("s") is None
+    assert effects.count("charge 1") == 1
+    assert [(it.subject, "retried meanwhile" in it.cause) for it in events] == [(failed, True)]
+
+
+@every_way
+def test_a_repair_can_say_that_a_clean_up_has_removed_nothing(kit: Kit, repair: Repair) -> None:
+    declare(Stage("tidy", listed(load.call("tidy")), after=("load",), when="always"))
+    broken.add(1)
+    kit.advance(hours=2)
+    broken.clear()
+    repair(removed=[])
+    kit.run()
+    assert effects == ["charge 1", "tidy 1", "load 1", "tidy 1"]

@@ -21,7 +21,7 @@ from coord.workers.console.operation import (
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.run_grid import read_grid
 from coord.workers.interfaces import JobClient
-from coord.workers.schedules.schedule import Backfill, decode
+from coord.workers.schedules.stored_form import decode_backfill
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
 
@@ -36,7 +36,8 @@ class Period(Body, frozen=True):
     """The due times from the day or time `first` up to and including `last`, or else now.
 
     `failed` selects those whose last run did not succeed, and `missing` those that had none.
-    `again` starts a failed one anew even if that repeats steps of durable functions.
+    `again` starts each anew even if that repeats steps of durable functions. `removed` is for the
+    failed pipelines that are continued instead, as in their retry.
     """
 
     first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
@@ -45,6 +46,7 @@ class Period(Body, frozen=True):
     missing: bool = False
     params: JsonObject = msgspec.field(default_factory=dict)
     again: bool = False
+    removed: list[str] | None = None
 
 
 class NewBackfill(Period, frozen=True):
@@ -163,7 +165,7 @@ async def _start(
 
 
 def _total(backfill: bytes) -> bytes:
-    found = decode(backfill, Backfill)
+    found = decode_backfill(backfill)
     assert found is not None
     return b"%d" % found.total
 

@@ -167,7 +167,8 @@ class UndoEdit(ReasonAndRevision, frozen=True):
 class NewRun(Body, frozen=True):
     """A run for now, or for the past day or time `due`. `overlap` ignores the previous run.
 
-    `again` starts a failed `due` anew even if that repeats steps of durable functions.
+    `again` starts `due` anew even if that repeats steps of durable functions. `removed` is for a
+    failed pipeline that is continued instead, as in its retry.
     """
 
     overlap: bool = False
@@ -175,6 +176,7 @@ class NewRun(Body, frozen=True):
     params: JsonObject = msgspec.field(default_factory=dict)
     revision: int | None = None
     again: bool = False
+    removed: list[str] | None = None
 
 
 class ManySchedules(Body, frozen=True):

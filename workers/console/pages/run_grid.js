@@ -174,8 +174,10 @@ function backfillForm(path, revision, today, choose, refresh) {
   const subject = subjectOf(path, {});
   const start = async (event) => {
     event.preventDefault();
-    const { first, last, only, max_running } = formValues(event.currentTarget);
-    const period = { first, last: last || null, failed: only.includes("failed"), missing: only.includes("missing") };
+    const form = event.currentTarget;
+    const { first, last, only, max_running, steps } = formValues(form);
+    const kinds = { failed: only.includes("failed"), missing: only.includes("missing") };
+    const period = { first, last: last || null, ...kinds, again: steps === "repeat" };
     const body = { ...period, max_running: max_running ? Number(max_running) : null };
     try {
       const { dues, text } = await post(`${path}/plan`, period).catch(withoutEffect);
@@ -193,6 +195,7 @@ function backfillForm(path, revision, today, choose, refresh) {
       ) {
         const { warnings } = await change(subject, path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
         notify([`The backfill of ${subject} is started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
+        form.steps.value = "never repeat"; // it was meant for these days
         choose("", "");
         await refresh();
       }
@@ -243,6 +246,16 @@ function backfillForm(path, revision, today, choose, refresh) {
         placeholder: "as usual",
         "data-own": true,
       }),
+    ),
+    h(
+      "label",
+      null,
+      "Durable steps",
+      h(
+        "select",
+        { name: "steps", "data-own": true },
+        ["never repeat", "repeat"].map((each) => h("option", null, each)),
+      ),
     ),
     h("button", { class: period.first && "strong" }, "Backfill these days"),
   );

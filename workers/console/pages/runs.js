@@ -40,7 +40,7 @@ function againButton(schedule, run, refresh) {
   };
   return actionButton("Run again", `/api/v1/schedules/${schedule.name}/run`, body, {
     question: `Run ${run.due_text} again?`,
-    details: run.state === "done" ? null : offer,
+    details: offer,
     onDone: refresh,
   });
 }

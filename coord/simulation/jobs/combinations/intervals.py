@@ -5,11 +5,11 @@ What was covered is taken from the jobs as they run, not from the history that t
 
 import asyncio
 from collections import defaultdict
-from contextlib import suppress
 from datetime import timedelta
 from itertools import pairwise
 from random import Random
 
+from coord.errors import Refused
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.nights import ATTEMPTS
 from coord.simulation.jobs.combinations.record import Record
@@ -127,9 +127,15 @@ class Intervals:
         elif not self._is_edited:
             # Shortly before a due time, where it is in the way.
             await asyncio.sleep((-store.timer.now_unix_ms() - 100) % _EVERY_MS / 1000)
-            with suppress(NotEnded):
+            try:
                 await store.run("load", due=iso(_past_due(began_unix_ms)))
                 counts["intervals: runs for a past due time"] += 1
+            except NotEnded:
+                pass
+            except Refused:
+                if not self._charges.get(_past_due(began_unix_ms)):
+                    raise
+                counts["intervals: refused, as it was charged"] += 1
 
     async def _is_repaired(self, store: ScheduleStore, until_unix_ms: int) -> bool:
         """Ask for what has failed, but never for what is missing; tell whether all is done."""
@@ -160,8 +166,7 @@ class Intervals:
                 raise Violation(f"the intervals do not join: {earlier!r} and {later!r}")
         for due, keys in self._charges.items():
             self._record.counts["intervals: charges"] += 1
-            # The user runs that one due time anew, also after it has succeeded.
-            if len(keys) > 1 and due != _past_due(began_unix_ms):
+            if len(keys) > 1:
                 raise Violation(f"the interval up to {due} was charged {len(keys)} times")
         loaded = {
             (run.previous_unix_ms, run.due_unix_ms, run.params["region"]) for run in self._loaded

@@ -27,11 +27,14 @@ class RunRequests:
         """Start a backfill of the last seconds."""
         luck = self.luck
         with suppress(StillFilling, UnknownSchedule):
+            first = iso(self.schedules.timer.now_unix_ms() - luck.randrange(500, 3_000))
+            failed, missing = luck.random() < 0.2, luck.random() < 0.2
             await self.schedules.start_backfill(
                 SCHEDULE,
-                iso(self.schedules.timer.now_unix_ms() - luck.randrange(500, 3_000)),
-                failed=luck.random() < 0.2,
-                missing=luck.random() < 0.2,
+                first,
+                failed=failed,
+                missing=missing,
+                again=not (failed or missing),  # it is meant to run every due time anew
                 max_running=luck.choice((None, None, 1, 2, 0)),
                 by="user",
             )

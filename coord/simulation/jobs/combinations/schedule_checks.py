@@ -30,6 +30,7 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
+from coord.workers.schedules.stored_form import decode_backfill
 from coord.workers.schedules.times import dues
 
 _KEYS = ScheduleKeys(PLACES)
@@ -111,7 +112,7 @@ class ScheduleLog:
                 self._check_has_deadlines(state.settled_unix_ms)
             self._settled_unix_ms = state.settled_unix_ms
         if _KEYS.backfill(name) in changed:
-            self._change_backfill(decode(changed[_KEYS.backfill(name)], Backfill))
+            self._change_backfill(decode_backfill(changed[_KEYS.backfill(name)]))
 
     # --- runs -----------------------------------------------------------------------------------
 

@@ -1,7 +1,10 @@
 """`coord schedule run`, `runs` and `backfill`."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from coord.workers.schedules import manual_runs
 from tests.coord.cli.jobs.test_schedule import Schedules
 
 WEEK = ("backfill", "n", "--from", "2025-12-20", "--to", "2025-12-26")
@@ -50,6 +53,24 @@ def test_a_backfill_is_previewed_paused_and_cancelled(schedule: Schedules) -> No
     schedule.json("backfill", "n", "--resume")
     assert not schedule.json("runs", "n")["backfill"]["paused"]
     assert [schedule("backfill", "n", "--cancel").exit_code for _ in range(2)] == [0, 1]
+
+
+def test_a_backfill_of_holes_names_what_it_leaves_out(schedule: Schedules) -> None:
+    schedule.json("run", "n", "--due", "2025-12-21")
+    said = schedule(*WEEK, "--missing", "--dry-run")
+    assert said.stdout.startswith("n: 6 runs would start")
+    assert said.stderr == "left out as waiting: 2025-12-21 00:30 CET\n"
+
+
+@pytest.mark.parametrize("command", [("run", "n", "--due", "2025-12-20"), WEEK])
+@pytest.mark.parametrize(
+    ("options", "removed"), [(("--nothing-removed",), ()), (("--removed", "load"), ("load",))]
+)
+def test_a_repair_is_told_what_was_removed(schedule, monkeypatch, command, options, removed):
+    monkeypatch.setattr(manual_runs, "Repairs", spy := Mock(wraps=manual_runs.Repairs))
+    assert schedule(*command, "--nothing-removed", "--removed", "load").exit_code == 2
+    assert schedule(*command, *options).exit_code == 0
+    assert spy.call_args.args[-1].removed == removed
 
 
 @pytest.mark.parametrize("options", [(), ("--pause", "--cancel"), ("--cancel", "--dry-run")])

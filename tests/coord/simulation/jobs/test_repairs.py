@@ -11,7 +11,7 @@ from coord.simulation.jobs.combinations.repairs import run_repairs
 from coord.workers.child.attempt import Execution
 from coord.workers.gates import condition_reads
 from coord.workers.jobs import durable, transitions
-from coord.workers.pipelines import retry_plan
+from coord.workers.pipelines import journals, retry_plan
 from coord.workers.schedules import firing, plan, repairs
 from coord.workers.schedules.schedule import Cause
 
@@ -34,7 +34,7 @@ def _an_early_return_counts(patch: pytest.MonkeyPatch) -> None:
 
 
 def _a_stopped_function_loses_its_journal(patch: pytest.MonkeyPatch) -> None:
-    for module in (durable, transitions):
+    for module in (durable, transitions, journals):
         patch.setattr(module, "is_interrupted", lambda *_: False)
 
 
@@ -77,11 +77,15 @@ def _a_failed_day_is_charged_again(patch: pytest.MonkeyPatch) -> None:
     async def has_none(*_: object) -> bool:
         return False
 
-    patch.setattr(repairs, "has_journals", has_none)
+    async def has_no_notes(*_: object) -> dict[int, bool]:
+        return {}
+
+    patch.setattr(repairs, "found_steps", has_none)
+    patch.setattr(repairs, "noted_steps", has_no_notes)
 
 
 MISTAKES: list[tuple[Plant, int, str]] = [
-    (_an_early_return_counts, 2, "the repaired night has"),
+    (_an_early_return_counts, 40, "the repaired night has"),
     (_a_stopped_function_loses_its_journal, 12, "was charged"),
     (_later_stages_keep_their_results, 4, "the repaired night has"),
     (_what_was_removed_stays_so, 4, "the repaired night has"),
@@ -89,7 +93,7 @@ MISTAKES: list[tuple[Plant, int, str]] = [
     (_a_backfill_makes_holes, 31, "a due time has had no run"),
     (_a_past_day_costs_tonight, 31, "a due time has had no run"),
     (_failed_days_lose_their_parameters, 1, "was never made up for"),
-    (_a_failed_day_is_charged_again, 1, "was charged"),
+    (_a_failed_day_is_charged_again, 9, "was charged"),
 ]
 
 

@@ -1,0 +1,30 @@
+"""The options that say what clean-ups have deleted, for all commands that continue a pipeline."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+import click
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_REMOVED = click.option(
+    "--removed",
+    multiple=True,
+    metavar="STAGE",
+    help="A stage whose output a clean-up has deleted, to be made again. Repeatable.",
+)
+_NOTHING = click.option(
+    "--nothing-removed", is_flag=True, help="The clean-up has deleted nothing needed."
+)
+
+
+def removed_options(command: F) -> F:
+    """Give a command --removed and --nothing-removed."""
+    return _REMOVED(_NOTHING(command))
+
+
+def removed_stages(options: Mapping[str, Any]) -> tuple[str, ...] | None:
+    """Return the stages that these options name; None if neither is given."""
+    if options["removed"] and options["nothing_removed"]:
+        raise click.UsageError("give only one of --removed and --nothing-removed")
+    return options["removed"] or (() if options["nothing_removed"] else None)

@@ -1,0 +1,77 @@
+"""Tells whether durable functions have recorded steps in a run of a schedule.
+
+A worker notes that in the schedule's history with the first record. For a run without a note, such
+as one of 0.4.0, its jobs tell; what they tell is noted when their pipeline is deleted.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from coord.errors import Refused
+from coord.protocol.requests import TxnOp
+from coord.workers.jobs.intervals import Fired, read_fired
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import find
+from coord.workers.jobs.run_info import note_steps
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines.journals import awaiting_retry, has_journals
+from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.run import Run, decode_run
+from coord.workers.steward.bulk_reads import read_keys
+
+
+async def noted_steps(site: Site, schedule: str, runs: Sequence[Fired]) -> dict[int, bool]:
+    """Return by number, for those runs that have a note, whether they have recorded steps."""
+    keys = [site.places.run_steps(schedule, each.number) for each in runs]
+    notes = zip(runs, await read_keys(site.client, keys), strict=True)
+    noted = {run.number: msgspec.json.decode(kv.value, type=bool) for run, kv in notes if kv}
+    # Its steps were noted under the number that it had when it failed.
+    return noted | {run.number: True for run in runs if run.firing.continues}
+
+
+async def found_steps(site: Site, started: str) -> bool | None:
+    """Tell whether the jobs of a run show recorded steps; None if it was deleted."""
+    if isinstance(started, JobId):
+        if (found := await find(site, started)) is None:
+            return None
+        if found.ending is not None and found.ending.journal:
+            return True
+        return bool(await awaiting_retry(site.client, site.places, [started]))
+    places = PipelineKeys(site.places)
+    live, ended = await read_keys(site.client, [places.run(started), places.end(started)])
+    run = decode_run(kv.value) if (kv := live or ended) else None
+    return None if run is None else await _has_steps(site, started, run)
+
+
+async def remembering_steps(site: Site, pipeline: str, run: Run) -> list[TxnOp]:
+    """Return the operations that note whether a pipeline has steps, before its jobs are deleted."""
+    if not run.schedule:
+        return []
+    return note_steps(site.places, run.info, has_steps=await _has_steps(site, pipeline, run))
+
+
+async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
+    """Refuse to retry a pipeline if a later run of its due time has recorded steps."""
+    if run.info is None or not run.schedule:
+        return
+    later = [
+        each
+        for each in await read_fired(site.client, site.places, run.schedule, run.info.number)
+        if each.firing.due_unix_ms == run.info.due_unix_ms and each.job_id != pipeline
+    ]
+    noted = await noted_steps(site, run.schedule, later)
+    for each in later:
+        if noted.get(each.number) or await found_steps(site, each.job_id):
+            raise Refused(
+                f"{run.info} has had another run since, {each.job_id}, and this one might repeat "
+                "the steps that durable functions have recorded there. If that is safe, ask for it "
+                f"with --stage {next(iter(run.causes or run.stages))} --again (again=True)"
+            )
+
+
+async def _has_steps(site: Site, pipeline: str, run: Run) -> bool:
+    for stage in run.stages:
+        if await has_journals(site, pipeline, stage):
+            return True
+    return False
