@@ -233,9 +233,9 @@ class WorkerSession:
             self._pool.abandon("the session it ran under was lost")
 
     async def _run(self, shutdown: Shutdown, registration: Registration) -> None:
-        group = asyncio.TaskGroup()
+        group, last_writes = asyncio.TaskGroup(), asyncio.timeout(None)
         try:
-            async with group:
+            async with last_writes, group:
                 self._group, self._registration = group, registration
                 self._pool.owner = self
                 tasks = [group.create_task(work) for work in self._background_work(registration)]
@@ -245,6 +245,11 @@ class WorkerSession:
                 await self._shut_down(shutdown)
                 for task in tasks:
                     task.cancel()
+                # Some of the remaining tasks repeat their request until the cluster answers.
+                now = asyncio.get_running_loop().time()
+                last_writes.reschedule(now + self._settings.ttl_ms / 1000)
+        except TimeoutError:
+            self._log.warning("the cluster has not answered; stopping without the last writes")
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
                 raise SessionLost from None
