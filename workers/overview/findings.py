@@ -38,7 +38,8 @@ def findings(facts: Facts) -> list[Finding]:
         if facts.holds:
             text = "workers that wait are not listed; queues and schedules are unserved meanwhile"
             found.append(note("hold", text))
-        found += _stewardship(facts, facts.overview)
+        else:
+            found += _stewardship(facts, facts.overview)
         found += _workers(facts, facts.overview)
         errors = defaultdict[str, list[ErrorGroup]](list)
         for group in facts.overview.errors:
@@ -141,6 +142,8 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
         counts = f"{_jobs(ready)} ready" + (f", {parked} parked" if parked else "")
         text = f"is closed by {', '.join(sorted(view.shut))}; {counts}"
         yield Finding(severity, about, text, view.shut.get(PAUSE.decode(), ""))
+    elif facts.holds and not queue.served_by:
+        pass  # the finding about the hold stands for all queues
     elif parked and not (ready or queue.served_by):
         yield error(about, f"{_jobs(parked)} parked, and no living worker runs this queue")
     elif ready and not queue.served_by:
@@ -212,7 +215,8 @@ def _schedules(facts: Facts, overview: Overview) -> Iterator[Finding]:
         next_unix_ms = listed.next_unix_ms
         if next_unix_ms is not None and facts.unix_ms - next_unix_ms > LATE_MS:
             late = span_text(facts.unix_ms - next_unix_ms)
-            yield error(about, f"was due {late} ago and has not fired")
+            say = note if facts.holds else error
+            yield say(about, f"was due {late} ago and has not fired")
         if is_settled_ahead(listed.state, facts.unix_ms):
             until = span_text(listed.state.settled_unix_ms - facts.unix_ms)
             text = f"is settled for the next {until}, as a clock was wrong; the steward corrects it"
@@ -234,4 +238,4 @@ def _limits(facts: Facts) -> Iterator[Finding]:
             passes = "has no rule" if room is None else f"would admit {room} more {what}"
             yield warning(about, f"{passes}, and {waiting} wait for it")
         elif room == 0:
-            yield note(about, f"is full; {waiting} jobs wait for it")
+            yield note(about, f"is full; {_jobs(waiting)} waiting for it")

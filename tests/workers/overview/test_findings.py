@@ -1,6 +1,7 @@
 """What a doctor makes of facts: rules, each with a case that is fine and one that is not."""
 
 import asyncio
+from datetime import timedelta
 from typing import Any
 
 import attrs
@@ -154,6 +155,23 @@ async def test_a_queue_nobody_runs_is_told_with_how_long_it_waits() -> None:
 
 
 @in_loop
+async def test_a_hold_is_the_only_error_although_it_keeps_all_workers_out() -> None:
+    patient = Patient()
+    await ready(patient.store, waited_ms=300_000)
+    await ScheduleStore(patient.client, timer=patient.timer).set(
+        Schedule("push", Job("f"), Every(timedelta(seconds=1)))
+    )
+    patient.timer.advance(60_000)
+    facts = await patient.facts()
+
+    def errors(facts: Facts) -> set[str]:
+        return {each.about for each in findings(facts) if each.severity is Severity.ERROR}
+
+    assert errors(facts) == {"steward", "queue q", "schedule push"}
+    assert errors(attrs.evolve(facts, holds=("restored",))) == {"hold"}
+
+
+@in_loop
 async def test_a_worker_that_is_told_to_end_runs_no_queue() -> None:
     patient = await _well()
     await on_the_roll(
@@ -296,7 +314,7 @@ async def test_a_limit_that_is_full_is_in_order() -> None:
     await patient.store.enqueue("q", Job("f", limits=("few",)))
     admitted = KeyLayout().admitted("few") + b"q:500000000000000010000"
     await patient.client.txn(success=[ops.put(admitted)])
-    assert await patient.told() == ["note limit few: is full; 1 jobs wait for it"]
+    assert await patient.told() == ["note limit few: is full; 1 job is waiting for it"]
 
 
 @in_loop
