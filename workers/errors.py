@@ -121,4 +121,5 @@ class NotEnded(DuplicateJob):
     def __init__(self, name: str, job_id: str) -> None:
         super().__init__(cast(JobId, job_id))  # the id of a pipeline is a plain text
         kind = "job" if ":" in job_id else "pipeline"
-        self.args = (f"schedule {name!r}: its previous {kind}, {job_id}, has not ended",)
+        problem = f"schedule {name!r}: its previous {kind}, {job_id}, has not ended"
+        self.args = (f"{problem}; wait for it, or run beside it with --overlap (overlap=True)",)

@@ -51,7 +51,7 @@ def test_it_is_run_and_backfilled_and_its_jobs_know_their_due_time() -> None:
         assert shop.app.schedule("s", MINUTE, _approved(shop)) == revision
         made = kit.schedules.run("s")
         assert kit.schedules.standing("s") == made
-        with pytest.raises(NotEnded, match=f"previous pipeline, {made}"):
+        with pytest.raises(NotEnded, match=f"previous pipeline, {made}.* --overlap"):
             kit.schedules.run("s")
         kit.schedules.backfill("s", kit.now_unix_ms - 180_000, kit.now_unix_ms - 1, max_running=0)
         kit.run()
