@@ -294,8 +294,10 @@ def _what_goes_back(*, is_held: bool) -> str:
     """Name the effects of restoring a backup that nothing reports later."""
     when = "after `coord backup release`" if is_held else "at once, unless you restore with --hold"
     return (
-        f"note: jobs and steps that have run since this backup run again {when}; tokens and "
-        "passwords that were revoked or changed since are valid again"
+        f"note: jobs and steps that have run since this backup run again {when}\n"
+        "note: jobs that were created since, as by a schedule or a pipeline, get another id and "
+        "`flow.key`, so a service that knows them by these will repeat their work\n"
+        "note: tokens and passwords that were revoked or changed since are valid again"
     )
 
 
