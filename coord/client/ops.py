@@ -379,6 +379,14 @@ def count(prefix: Text, relation: Relation, number: int) -> Compare:
     return msgspec.structs.replace(compare, range_end=prefix_end(compare.key))
 
 
+def total(prefix: Text, relation: Relation, number: int) -> Compare:
+    """Like `count`, but a key counts as the number at the end of its value, if there is one.
+
+    That number is the last decimal digits of the value, at most 18. The store reads every key.
+    """
+    return msgspec.structs.replace(count(prefix, relation, number), target=CompareTarget.SUM)
+
+
 def _compare(key: Text, target: CompareTarget, relation: str, value: bytes | int) -> Compare:
     result = _RELATIONS.get(relation)
     if result is None:

@@ -51,6 +51,7 @@ class CompareTarget(IntEnum):
     VALUE = 3
     LEASE = 4
     COUNT = 5  #: no field, but the number of keys in the range
+    SUM = 6  #: the sum of the numbers at the ends of their values; 1 for a value without one
 
 
 class CompareResult(IntEnum):
@@ -178,7 +179,7 @@ class Column(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.values[row] if self.values else b""
 
 
-_NO_FENCES = (CompareTarget.VALUE, CompareTarget.COUNT)
+_NO_FENCES = (CompareTarget.VALUE, CompareTarget.COUNT, CompareTarget.SUM)
 
 
 class ForEach(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15):

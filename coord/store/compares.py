@@ -16,7 +16,8 @@ from coord.store.spans import high_of
 
 _NOTHING = KeyValue(b"", b"", 0, 0, 0)
 _SUMMARIZED_KEYS = 16_384  # the charge for a range of any size, if summaries can answer
-_VALUE, _COUNT = CompareTarget.VALUE, CompareTarget.COUNT
+_DIGITS_MAX = 18  # of a number in a sum
+_VALUE, _COUNT, _SUM = CompareTarget.VALUE, CompareTarget.COUNT, CompareTarget.SUM
 _FIELDS = {
     CompareTarget.VERSION: attrgetter("version"),
     CompareTarget.CREATE: attrgetter("create_revision"),
@@ -45,9 +46,15 @@ def holds(space: Keyspace, compare: Compare) -> bool:
     """
     if (type(compare.value) is bytes) is not (compare.target is _VALUE):
         raise Rejection(ErrorCode.INVALID_OPTION, wrong_value_type(compare))
-    if compare.target is _COUNT:
+    if compare.target is _COUNT or compare.target is _SUM:
         high = high_of(compare.range_end) if compare.range_end else compare.key + b"\0"
-        return _RELATIONS[compare.result](space.count(compare.key, high), compare.value)
+        total = space.count(compare.key, high)
+        if total and compare.target is _SUM:
+            space.account.charge_scan(total)
+            total = sum(
+                _summand(kv.value) for kvs in _slices(space, compare.key, high) for kv in kvs
+            )
+        return _RELATIONS[compare.result](total, compare.value)
     if not compare.range_end:
         return _relates(compare, space.current(compare.key))
     low, high = compare.key, high_of(compare.range_end)
@@ -66,6 +73,18 @@ def holds(space: Keyspace, compare: Compare) -> bool:
         for block in overlapping(page.blocks, low, high)
         if not _is_proven(compare, block)
     )
+
+
+def _slices(space: Keyspace, low: bytes, high: bytes | None) -> Iterator[list[KeyValue]]:
+    yield from space.unpacked_slices(low, high)
+    for page in overlapping(space.packed.pages, low, high):
+        for block in overlapping(page.blocks, low, high):
+            yield space.packed.rows(block, low, high)
+
+
+def _summand(value: bytes) -> int:
+    end = value[-_DIGITS_MAX:]
+    return int(end[len(end.rstrip(b"0123456789")) :] or 1)
 
 
 def fences_hold(space: Keyspace, op: ForEach) -> Iterator[bool]:

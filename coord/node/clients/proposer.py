@@ -283,6 +283,6 @@ class Proposer:
 
 def _compares_count(op: WriteOp | TxnOp) -> bool:
     return type(op) is Txn and (
-        any(each.target is CompareTarget.COUNT for each in op.compare)
+        any(each.target in (CompareTarget.COUNT, CompareTarget.SUM) for each in op.compare)
         or any(map(_compares_count, (*op.success, *op.failure)))
     )

@@ -5,6 +5,7 @@ optimizations and no compaction of memory. It gives the same replies, except for
 errors. Numbered writes and snapshots are not included.
 """
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -301,6 +302,9 @@ class DumbStore:
         }
         if compare.target is CompareTarget.COUNT:
             return tests[compare.result](len(kvs), compare.value)
+        if compare.target is CompareTarget.SUM:
+            ends = (re.search(rb"[0-9]{1,18}\Z", kv.value) for kv in kvs)
+            return tests[compare.result](sum(int(it[0]) if it else 1 for it in ends), compare.value)
         found = [getattr(kv, fields[compare.target]) for kv in kvs] or [0]
         return all(tests[compare.result](each, compare.value) for each in found)
 

@@ -108,8 +108,18 @@ def test_a_count_compares_the_number_of_keys_in_the_range() -> None:
     assert holds(feed, Compare(b"b", CompareTarget.COUNT, EQ, 0, b"a"))
 
 
-def test_a_count_stays_out_of_the_log_until_all_members_know_it() -> None:
-    counting = Txn((), (Txn((Compare(b"a", CompareTarget.COUNT, LT, 1),), (Put(b"a"),)),))
+def test_a_sum_adds_the_numbers_at_the_ends_of_the_values() -> None:
+    feed = Feed()
+    values = (b"", b"text", b"7", b"3 and 020", b"-5", b"0", b"9" * 5_000 + b"0" * 16 + b"40")
+    feed.many(Put(b"a", b"100"), *(Put(b"a/%d" % at, value) for at, value in enumerate(values)))
+    for key, end, total in ((b"a/", b"a0", 74), (b"a", b"", 100), (b"c", b"", 0)):
+        assert holds(feed, Compare(key, CompareTarget.SUM, EQ, total, end))
+        assert not holds(feed, Compare(key, CompareTarget.SUM, LT, total, end))
+
+
+@pytest.mark.parametrize("target", [CompareTarget.COUNT, CompareTarget.SUM])
+def test_a_count_stays_out_of_the_log_until_all_members_know_it(target: CompareTarget) -> None:
+    counting = Txn((), (Txn((Compare(b"a", target, LT, 1),), (Put(b"a"),)),))
     replies: Any = LoneNode(feature_level=COUNT_LEVEL - 1).write(counting, Put(b"b"))
     assert (replies[0].code, type(replies[1])) == (ErrorCode.MEMBERS_TOO_OLD, PutReply)
     replies = LoneNode(feature_level=COUNT_LEVEL).write(counting)

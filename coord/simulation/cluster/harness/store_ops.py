@@ -128,7 +128,7 @@ class Draws:
 
     def compare(self) -> Compare:
         """A compare, whose value nearly always has the right type."""
-        target = self._one(list(CompareTarget))
+        target = self._one([each for each in CompareTarget if each is not CompareTarget.SUM])
         result = self._one(list(CompareResult))
         is_value = target is CompareTarget.VALUE
         if self._random.randrange(40) == 0:
@@ -137,6 +137,8 @@ class Draws:
         if is_value:
             value = b"%d" % self._random.randrange(4)
         elif target in (CompareTarget.VERSION, CompareTarget.COUNT):
+            if target is CompareTarget.COUNT and self._twin.revision % 2:
+                target = CompareTarget.SUM
             value = self._random.randrange(3)
         return Compare(self.key(), target, result, value, self._often(b"", self._one(ENDS)))
 
