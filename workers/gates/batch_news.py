@@ -14,10 +14,10 @@ from coord.client import ops
 from coord.client.tasks import first_of
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import next_batch, only
+from coord.recipes.parts.paging import read_each
 from coord.workers.jobs.filling import filling_prefix
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.order import order_limit
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure
 
 
@@ -78,22 +78,20 @@ class BatchNews:
         async with self._term.client.watch(errors, prefix=True, start_revision=start) as watch:
             while True:
                 events = [it for it in (await next_batch(watch)).events if b"/dead/" in it.kv.key]
-                if any(event.kind is EventKind.DELETE for event in events):
-                    # The job was replayed or deleted, so nothing tells its order key any more.
-                    for listeners in self._listeners.values():
-                        for each in filter(lambda it: it.has_jobs, listeners):
-                            each.news.set()
-                elif events and self._listeners:
+                if events and any(it.has_jobs for some in self._listeners.values() for it in some):
                     for limit in await self._blocked_by(events):
                         self._wake(await self._queues_in_line(limit))
 
     async def _blocked_by(self, deaths: list[Event]) -> list[str]:
         """Return the order keys of the jobs with these entries in the index of errors."""
-        places, keys = self._term.places, []
+        places, reads = self._term.places, []
         for event in deaths:
             queue, *_, item = event.kv.key.removeprefix(places.errors).split(b"/")
-            keys.append(places.queue(queue.decode(errors="replace")).dead + item)
-        jobs = (decode_job(kv.value) for kv in await read_keys(self._term.client, keys) if kv)
+            key = places.queue(queue.decode(errors="replace")).dead + item
+            is_gone = event.kind is EventKind.DELETE  # replayed or deleted: only the history has it
+            reads.append(ops.get(key, revision=event.kv.mod_revision - 1 if is_gone else 0))
+        replies = await read_each(self._term.client, reads)
+        jobs = (decode_job(kv.value) for reply in replies for kv in reply.kvs)
         return sorted({order_limit(job) for job in jobs if job} - {""})
 
     async def _queues_in_line(self, limit: str) -> list[str]:

@@ -17,9 +17,10 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 
 
+@pytest.mark.parametrize("remedy", ["delete", "replay"])
 @in_loop
 async def test_deaths_and_marks_wake_only_the_gates_that_they_concern(
-    monkeypatch: pytest.MonkeyPatch,
+    remedy: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, read = JobWorld(), set[str]()
     jobs = JobStore(world.client, world.places, world.timer)
@@ -45,7 +46,7 @@ async def test_deaths_and_marks_wake_only_the_gates_that_they_concern(
         await gates.set(Gate(name, QueueSize(name, 10), queue=name, rearm="empty"))
     ordered = Job("f", limits=(ORDER_LIMITS + "a",))
     async with at_work(world, chore.GateChore, AdmissionChore):
-        await world.enqueue(Job("f"))
+        unordered = await world.enqueue(Job("f"))
         first = await world.enqueue(ordered)
         await world.enqueue(ordered, "ordered")
         await world.enqueue(Job("f"), "plain")
@@ -54,8 +55,10 @@ async def test_deaths_and_marks_wake_only_the_gates_that_they_concern(
         assert await woken() == set()
         await die()
         assert await woken() == {"ordered"}
-        await jobs.delete(first)
-        assert await woken() == {"ordered", "plain"}
+        await getattr(jobs, remedy)(unordered)
+        assert await woken() == set()
+        await getattr(jobs, remedy)(first)
+        assert await woken() == {"ordered"}
         mark = filling_prefix(world.places) + b"1/stage/empty"
         await world.client.put(mark, "empty/")
         assert await woken() == {"empty"}
