@@ -1,6 +1,6 @@
 """How fair limits are, and what limits and taken unique keys cost: `python -m benchmarks.limits`.
 
-It uses nothing that is newer than 0.4.0, so that releases can be compared.
+It needs nothing that is newer than 0.4.0, so that releases can be compared.
 """
 
 import math
@@ -11,8 +11,9 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import click
@@ -30,7 +31,22 @@ SAMPLE_S = 0.01
 UNIQUE_COUNTS = (1_000, 10_000, 100_000)
 SINGLES_PER_S = 20
 MANY_TENANTS = 500
-RATIO_CASES = {"no limit": "", "a wide limit": "wide", "2 for each tenant": "tenant.{}"}
+IDLE_S = 1.0
+AFTERMATH_S = 1.1  # what the steward stores after the last job belongs to its turn
+RATIO_CASES = {
+    "no limit": ("", Limit()),
+    "a wide limit": ("wide", Limit(1000)),
+    "2 for each tenant": ("tenant.{}", Limit(EACH)),
+    "a wide rate": ("fast", Limit(rate=100_000)),
+    "a rate of 100": ("hundred", Limit(rate=100)),
+    "a rate for each tenant": ("paced.{}", Limit(rate=1_000)),
+}
+if hasattr(Limit, "cost"):
+    RATIO_CASES |= {
+        "a cost": ("memory", Limit(1_000_000, cost="number")),
+        "a cost and a rate for each tenant": ("tokens.{}", Limit(rate=100_000, cost="number")),
+    }
+BULK_CASES = ("no limit", "a wide limit", "2 for each tenant", "a rate for each tenant")
 
 Run = tuple[int, float, float, float]
 """The tenant of a job, and when it was enqueued, began and ended; infinite if it never did."""
@@ -182,10 +198,11 @@ def cost(port: int, jobs: int, seconds: float) -> None:
         )
 
 
-def run_load(app: App, limit: str, count: int, *, in_bulk: bool) -> None:
-    """Enqueue empty jobs, all at once or at random moments, and wait until they have ended."""
+def run_load(app: App, limit: str, count: int, *, in_bulk: bool, job_ms: int) -> None:
+    """Enqueue jobs, all at once or at random moments, and wait until they have ended."""
     names = ((limit.format(n % MANY_TENANTS),) if limit else () for n in range(count))
-    jobs = [Job("nothing", {"number": n}, limits=each) for n, each in enumerate(names)]
+    name, args = ("sleep", {"seconds": job_ms / 1000}) if job_ms else ("nothing", {})
+    jobs = [Job(name, {"number": n % 100, **args}, limits=each) for n, each in enumerate(names)]
     done, draw = until_done(app, 0, 0), random.Random(1)
     if in_bulk:
         app.jobs.enqueue_many([NewJob("default", job) for job in jobs])
@@ -200,26 +217,43 @@ def run_load(app: App, limit: str, count: int, *, in_bulk: bool) -> None:
 @click.option("--singles", default=60, show_default=True, help="Single jobs in each turn.")
 @click.option("--jobs", default=20_000, show_default=True, help="Jobs in bulk in each turn.")
 @click.option("--turns", default=3, show_default=True)
+@click.option("--job-ms", default=0, show_default=True, help="How long each job sleeps.")
 @click.pass_obj
-def ratios(port: int, singles: int, jobs: int, turns: int) -> None:
+def ratios(port: int, singles: int, jobs: int, turns: int, job_ms: int) -> None:
     """Single jobs and jobs in bulk under limits, beside those without, from enqueue to end."""
     with one_node(port, "--affinity", "none") as (cluster, app):  # a pinned member polls
-        app.limits.set("wide", Limit(1000))
-        app.limits.set("tenant.*", Limit(EACH))
+        for limit, rule in RATIO_CASES.values():
+            if limit:
+                app.limits.set(limit.format("*"), rule)
         app.jobs.enqueue("default", Job("nothing", {"number": 0}))
         with one_worker(cluster, app, 4) as worker:
             for count, in_bulk in ((singles, False), (jobs, True)):
-                taken: dict[str, list[tuple[float, ...]]] = {name: [] for name in RATIO_CASES}
-                for name in list(RATIO_CASES) * turns if count else ():
+                names = list(BULK_CASES if in_bulk else RATIO_CASES)
+                taken: dict[str, list[tuple[float, ...]]] = {name: [] for name in names}
+                for name in names * turns if count else ():
                     groups = ([cluster.nodes[0]["pid"]], family(worker))
-                    before = (time.monotonic(), time.process_time(), *map(exact_cpu_s, groups))
-                    run_load(app, RATIO_CASES[name], count, in_bulk=in_bulk)
-                    after = (time.monotonic(), time.process_time(), *map(exact_cpu_s, groups))
-                    taken[name].append(
-                        tuple((b - a) / count for a, b in zip(before, after, strict=True))
-                    )
+                    limit = RATIO_CASES[name][0]
+                    load = partial(run_load, app, limit, count, in_bulk=in_bulk, job_ms=job_ms)
+                    taken[name].append(tuple(each / count for each in net_seconds(load, groups)))
                 for name, own in taken.items() if count else ():
                     report_ratios(name, own, taken["no limit"], in_bulk=in_bulk)
+
+
+def net_seconds(load: Callable[[], None], groups: Sequence[Sequence[int]]) -> list[float]:
+    """Return what a load takes by the clock, and in this process and each group beyond idling."""
+
+    def now() -> tuple[float, ...]:
+        return time.monotonic(), time.process_time(), *map(exact_cpu_s, groups)
+
+    before = now()
+    load()
+    clock_s = time.monotonic() - before[0]
+    pause(AFTERMATH_S)
+    after = now()
+    pause(IDLE_S)
+    times = [(b - a, c - b) for a, b, c in zip(before, after, now(), strict=True)]
+    (busy_s, idle_s), *parts = times
+    return [clock_s, *(max(1e-9, busy - idle * busy_s / idle_s) for busy, idle in parts)]
 
 
 def report_ratios(

@@ -19,3 +19,9 @@ async def fetch(tenant: int, seconds: float) -> tuple[float, float]:
 @app.job(name="nothing")
 def nothing(number: int) -> None:
     """Do nothing."""
+
+
+@app.job(name="sleep")
+def sleep(number: int, seconds: float) -> None:
+    """Take some time."""
+    time.sleep(seconds)

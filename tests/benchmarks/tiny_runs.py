@@ -152,6 +152,7 @@ RUNS = (
     Run(
         "limits --base-port PORT ratios --singles 2 --jobs 10 --turns 1",
         "single, a wide limit: # times .* each tenant: .* # of the free rate",
+        {"AFTERMATH_S": 0, "IDLE_S": 0.1},
     ),
     Run("limits --base-port PORT unique", "10 jobs: # us .* again # us", {"UNIQUE_COUNTS": (10,)}),
     Run(
