@@ -105,7 +105,7 @@ def join(
         job = msgspec.structs.replace(
             job, limits=waiting.limits, due_unix_ms=waiting.due_unix_ms, metered=waiting.metered,
             was_claimed=waiting.was_claimed or waiting.was_started,
-            in_line_revision=waiting.in_line_revision,
+            in_line_revision=waiting.in_line_revision, costs=waiting.costs,
         )  # fmt: skip
         steps.append(ops.put(kv.key, encode_job(job)))
     elif job.due_unix_ms > now_unix_ms:

@@ -119,7 +119,7 @@ async def _try_admitting(site: Site, new: NewJob, move: Move) -> TxnReply | None
             return None
         reply = await site.quotas.txn((new,), move.compare, (step,), obstacles(site, new))
     except CoordError as error:
-        if not site.limits.give_up(error):
+        if not site.limits.give_up(new, error):
             raise
         return None
     if not reply.succeeded:

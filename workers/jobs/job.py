@@ -206,6 +206,7 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
         was_lost: whether it has lost a worker since its last run that had an outcome.
         crashes: how many runs in a row have ended with its worker, or with a shared process.
         costs: what its last admission took of each limit, as far as that is more than 1.
+        report_within_ms: how long the report of its start may wait for its end, if it is metered.
     """
 
     name: str
@@ -246,12 +247,14 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
     was_lost: bool = False
     crashes: int = 0
     costs: dict[str, int] = {}
+    report_within_ms: int = 0
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         soft_limit: Duration = ALIAS
         hard_limit: Duration = ALIAS
         total_limit: Duration = ALIAS
         result_ttl: Duration = ALIAS
+        report_within: Duration = ALIAS
 
     @property
     def is_durable(self) -> bool:

@@ -27,6 +27,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     spawn/HASH/ID              a spawned job that has yet to get this key      value: Policy
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
+    limit/NAME/spent/SEQ       tokens that producers have taken since; see `limits.ledger`
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
     limit/NAME/pause/LEASE     it admits no job, under a lease for that time
@@ -68,6 +69,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
     feature/FEATURE/NAME       a worker knows this feature, under its lease; see `features`
+    feature/@steward           producers may admit jobs while this holds   value: Compare
     hold/WHY                   no worker may enter while such a key exists; see `holds`
     order/NAME                 an order to a living worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
@@ -310,6 +312,10 @@ class KeyLayout:
         """Return the key with what is left of a limit's rate."""
         return self.limit(limit) + b"bucket"
 
+    def ledger(self, limit: str) -> bytes:
+        """Return the prefix of the spent tokens of a limit's rate."""
+        return self.limit(limit) + b"spent/"
+
     def waiting(self, limit: str) -> bytes:
         """Return the prefix of jobs parked behind a limit."""
         return self.limit(limit) + b"waiting/"
@@ -489,6 +495,11 @@ class KeyLayout:
     def features(self) -> bytes:
         """The prefix of what living workers know."""
         return self.space + b"feature/"
+
+    @property
+    def invitation(self) -> bytes:
+        """The key by which a steward lets producers admit jobs; roles of 0.4.0 can read it."""
+        return self.features + b"@steward"
 
     def feature(self, name: str) -> bytes:
         """Return the prefix of the workers that know a feature."""

@@ -388,12 +388,13 @@ def admit_if(
     # the value, and keys with these names.
     ready, name, value = places.queue(job_id.queue).ready, job_id.encode(), kv.value
     costs = costs or {}
-    if gated or metered != job.metered or costs != job.costs:
+    if gated or metered != job.metered or costs != job.costs or job.report_within_ms:
         job = _staying_in_line(kv, job) if gated else job
-        value = encode_job(msgspec.structs.replace(job, metered=metered, costs=costs))
+        marked = msgspec.structs.replace(job, metered=metered, costs=costs, report_within_ms=0)
+        value = encode_job(marked)
     steps: list[TxnOp] = [DeleteRange(kv.key), Put(ready + job_id.item.encode(), value)]
     for limit, waiting, admitted in _entry_prefixes(places, job.limits):
-        entry = (PENDING if metered else b"") + _cost_entry(costs, limit)
+        entry = admission_entry(costs, limit, is_pending=metered)
         steps += (DeleteRange(waiting + name), Put(admitted + name, entry))
     is_unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
     return Move((is_unchanged, *unchanged, *order.nobody_before(places, job_id, job)), tuple(steps))
@@ -404,14 +405,15 @@ def report_start(places: KeyLayout, job_id: JobId, held: KeyValue, job: Job) -> 
     return Move(
         (ops.created(held.key, "==", held.create_revision),),
         tuple(
-            ops.put(places.admitted(limit) + job_id.encode(), _cost_entry(job.costs, limit))
+            ops.put(places.admitted(limit) + job_id.encode(), admission_entry(job.costs, limit))
             for limit in job.limits
         ),
     )
 
 
-def _cost_entry(costs: Mapping[str, int], limit: str) -> bytes:
-    return b"%d" % costs[limit] if limit in costs else b""
+def admission_entry(costs: Mapping[str, int], limit: str, *, is_pending: bool = False) -> bytes:
+    """Return a job's entry under admitted/; its cost comes last, where `ops.total` reads it."""
+    return (PENDING if is_pending else b"") + (b"%d" % costs[limit] if limit in costs else b"")
 
 
 def read_admission(entry: bytes) -> tuple[bool, int]:

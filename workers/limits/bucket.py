@@ -49,10 +49,20 @@ def tokens(rule: Rule, bucket: Bucket) -> int:
     return max(0, bucket.drops // rule.period_ms)
 
 
+def lacking(rule: Rule, bucket: Bucket) -> int:
+    """Return how many tokens a bucket lacks of the burst; more than that if it owes some."""
+    return rule.burst_max - bucket.drops // rule.period_ms
+
+
+def charged(rule: Rule, bucket: Bucket, count: int) -> Bucket:
+    """Return the bucket without `count` tokens, whether it has them or not."""
+    return msgspec.structs.replace(bucket, drops=bucket.drops - count * rule.period_ms)
+
+
 def taken(rule: Rule, bucket: Bucket, count: int) -> Bucket:
     """Return the bucket after `count` tokens were taken; a cost above the burst leaves a debt."""
     assert 0 <= count <= tokens(rule, bucket) or rule.cost
-    return msgspec.structs.replace(bucket, drops=bucket.drops - count * rule.period_ms)
+    return charged(rule, bucket, count)
 
 
 def next_token_unix_ms(rule: Rule, bucket: Bucket) -> int:
@@ -62,8 +72,8 @@ def next_token_unix_ms(rule: Rule, bucket: Bucket) -> int:
 
 def tokens_unix_ms(rule: Rule, bucket: Bucket, count: int) -> int:
     """Return when a bucket with fewer tokens will have `count`, in Unix milliseconds."""
-    lacking = count * rule.period_ms - bucket.drops
-    return bucket.at_unix_ms + -(-lacking // rule.rate)
+    drops = count * rule.period_ms - bucket.drops
+    return bucket.at_unix_ms + -(-drops // rule.rate)
 
 
 _bucket_decoder = msgspec.json.Decoder(Bucket)

@@ -4,7 +4,7 @@ It decides from its copy of the limits (`mirror`), in the order of `lanes`. A ro
 reads them, and admits each on the condition that it and its rules are unchanged. While a job waits
 for a limit, only this chore fills its free slots, so it is never exceeded at any revision. Where it
 is fair, it lets workers pass the slots of their jobs on (`permits`). While none waits, producers
-admit their own jobs (`jobs.direct_admission`).
+admit their own jobs (`jobs.direct_admission`), once this chore has invited them.
 
 Only jobs that could start are admitted (`backlog`), and those that turn out not to are parked again
 (`revoker`). Jobs that are ready when their queue comes under a limit are parked, and parked ones
@@ -15,7 +15,7 @@ import asyncio
 import heapq
 import itertools
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, lru_cache, partial
 
@@ -32,6 +32,7 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.bulk_transitions import ROWS_MAX, Bulk, admit_many, can_admit_many
 from coord.workers.jobs.debounce import is_debounced, release_key
+from coord.workers.jobs.direct_admission import inviting
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import (
@@ -43,8 +44,8 @@ from coord.workers.jobs.transitions import (
     queue_limit,
     rule_unchanged,
 )
-from coord.workers.limits.bucket import encode_bucket
 from coord.workers.limits.lanes import LaneKey
+from coord.workers.limits.ledger import settling
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.orphans import LINES_MAX, remove_orphans
 from coord.workers.limits.permits import Permits
@@ -69,6 +70,7 @@ BULK_GUARDS_MAX = 500  # with those of one more job, they leave room for the ope
 WINDOW_MIN = 256  # keys per read before the first round
 WINDOW_MAX = 2048  # keys per read between rounds
 STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission fail
+SETTLE_MS = 1_000  # the buckets for which no job waits are stored together, at this interval
 PAGE_JOBS = 256
 _LANES = ""  # in place of a limit's name: there is something to decide
 _CHECK = "/"  # in place of a limit's name: it is time to look for jobs that are stuck
@@ -127,7 +129,7 @@ class _Admission:
         self._changed = asyncio.Event()
         self._access = QueueAccess(term, mirror, lambda: self._limits.call([_LANES]))
         self._revoker = Revoker(term, timer, mirror, self._access, fence)
-        self._is_check_due = False
+        self._is_check_due = self._has_invited = False
 
     async def run(self) -> None:
         await self._delete_old_permits()
@@ -156,14 +158,42 @@ class _Admission:
             self._revoker.suspect_rules(names)
         self._permits.review(have_rules_changed=bool(names))
         mirror = self._mirror
-        if mirror.started:
-            self._limits.call(filter(mirror.usage.has_rate, mirror.started))
-            mirror.started.clear()
+        if mirror.metered:
+            self._attend_buckets()
         parts = (mirror.backlog, self._permits, self._access, self._revoker)
         if not (mirror.is_complete and all(part.is_settled for part in parts)):
             self._limits.call([_LANES])
         if mirror.backlog.blocked:
             self._check_later()
+
+    def _attend_buckets(self) -> None:
+        """Count starts and the tokens of producers now, and schedule the storing of the buckets."""
+        usage, now_unix_ms = self._mirror.usage, self._timer.now_unix_ms()
+        for name, has_spent in self._mirror.metered.items():
+            is_crowded = usage.is_crowded(name, now_unix_ms)
+            if has_spent and is_crowded:
+                self._limits.call([name])
+            elif usage.has_rate(name) or usage.with_ledgers(name):
+                self._look_at({name: now_unix_ms})
+        self._mirror.metered.clear()
+
+    def _look_at(self, times: Mapping[str, int]) -> None:
+        """Schedule rounds for limits: at these times if jobs wait, otherwise with the others."""
+        soonest_ms, due = self._timer.now_unix_ms() + 1, dict(times)
+        for name in itertools.filterfalse(self._mirror.lanes.needs, times):
+            unix_ms = max(times[name], soonest_ms)
+            due[name] = unix_ms + -unix_ms % SETTLE_MS
+        self._limits.call_at(due)
+
+    async def _invite(self) -> None:
+        """Let producers admit jobs during this term; they must find every bucket in a ledger."""
+        mirror, now_unix_ms = self._mirror, self._timer.now_unix_ms()
+        steps = [_storing(self._term, mirror, it, now_unix_ms) for it in mirror.without_ledger]
+        await make_moves(self._term, [Move((self._fence,), each) for each in steps if each])
+        guard = self._term.guard()
+        office = only(await self._term.client.get(guard.key))
+        await self._write([inviting(self._term.places, guard, office.lease if office else 0)])
+        self._has_invited = True
 
     def _check_later(self) -> None:
         if not self._is_check_due:
@@ -212,6 +242,8 @@ class _Admission:
     async def _admit(self) -> None:
         while True:
             names = await self._limits.next(LIMITS_AT_ONCE)
+            if not self._has_invited:  # only now, so that a space without limits has no such write
+                await self._invite()
             self._changed.clear()
             await self._write(self._permits.revocations())
             freed = await self._prepare(with_check=_CHECK in names)
@@ -229,7 +261,7 @@ class _Admission:
             if not is_current:
                 until_unix_ms = self._timer.now_unix_ms() + STALE_PAUSE_MS
                 await until_set(self._changed, self._timer, until_unix_ms)
-            self._limits.call_at(round_.refills())
+            self._look_at(round_.refills())
             if not self._mirror.is_complete:
                 await self._mirror.read_more(WINDOW_MAX)
             self._attend([])
@@ -247,7 +279,7 @@ class _Round:
         timer: Timer,
         access: QueueAccess,
     ) -> None:
-        self._term = term
+        self._term, self._mirror = term, mirror
         self._access, self._backlog = access, mirror.backlog
         self._in_bulk: dict[str, dict[Ticket, tuple[Compare, ...]]] = {}
         """The jobs to admit in bulk, by queue, with the conditions of their admissions."""
@@ -480,20 +512,43 @@ class _Round:
 
     def _buckets(self, refilled: list[str]) -> list[Move]:
         """Spend the tokens of this round; return moves that store buckets or delete full ones."""
-        key, moves = self._term.places.bucket, []
+        term, mirror, moves = self._term, self._mirror, []
         usage, now_unix_ms = self._usage, self._now_unix_ms
         metered: dict[str, list[Ticket]] = {}
         for ticket, limits in self._metered.items():
             for name in limits:
                 metered.setdefault(name, []).append(ticket)
         unused = [name for name in refilled if name not in self._used]
-        full = [name for name in unused if usage.drop_bucket(name, now_unix_ms)]
-        unsaved = [name for name in unused if usage.is_unsaved(name, now_unix_ms)]
+        full = dict.fromkeys(name for name in unused if usage.drop_bucket(name, now_unix_ms))
+        unsaved = [name for name in unused if name not in full and self._is_unsaved(name)]
         for name in (*self._used, *unsaved):
-            if left := usage.spend(name, self._used[name], now_unix_ms, metered.get(name, ())):
-                put = ops.put(key(name), encode_bucket(left))
-                moves.append(Move(self._unchanged((name,)), (put,)))
-        return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
+            spent = self._used[name], metered.get(name, ())
+            if steps := _storing(term, mirror, name, now_unix_ms, *spent):
+                moves.append(Move(self._unchanged((name,)), steps))
+        deleting = (settling(term.places, name, mirror.revision, None) for name in full)
+        return moves + [Move((self._fence,), steps) for steps in deleting]
+
+    def _is_unsaved(self, name: str) -> bool:
+        """Tell whether to store a bucket; its ledger does not matter while jobs wait for it."""
+        usage, now_unix_ms = self._usage, self._now_unix_ms
+        if usage.is_unsaved(name, now_unix_ms):
+            return True
+        return not (self._lanes.needs(name) or usage.is_settled(name, now_unix_ms))
+
+
+def _storing(
+    term: Tenure,
+    mirror: LimitMirror,
+    name: str,
+    now_unix_ms: int,
+    count: int = 0,
+    metered: Sequence[Ticket] = (),
+) -> tuple[TxnOp, ...]:
+    """Spend tokens like `Usage.spend`; return the operations that store the bucket, if any."""
+    if (left := mirror.usage.spend(name, count, now_unix_ms, metered)) is None:
+        return ()
+    lacking = mirror.usage.lacking(name, now_unix_ms)
+    return settling(term.places, name, mirror.revision, left, lacking)
 
 
 @lru_cache(maxsize=REMEMBERED_MAX)
@@ -559,6 +614,9 @@ class WorkQueue:
 
     def call_at(self, times: Mapping[str, int]) -> None:
         """Add names to handle at the given times, in Unix milliseconds."""
+        times = {name: ms for name, ms in times.items() if self._times.get(name) != ms}
+        if not times:
+            return
         self._times.update(times)
         for name, unix_ms in times.items():
             heapq.heappush(self._soonest, (unix_ms, name))

@@ -11,10 +11,12 @@ from collections.abc import Iterable
 from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.direct_admission import SEE_LEDGER
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
+from coord.workers.limits.ledger import BALANCE, bucket_in
 from coord.workers.limits.rule import is_pattern
 from coord.workers.limits.tickets import Ticket, is_ticket, queue_in, ticket_of
 from coord.workers.limits.usage import Usage
@@ -28,16 +30,21 @@ class LimitMirror:
         lanes: those of them that could start.
         usage: rules, admitted jobs and buckets.
         revision: all changes up to this revision are known.
-        started: the limits with a job that is no longer pending; cleared by the reader.
+        metered: the limits whose bucket or ledger may be out of date, each with whether a producer
+            has taken tokens; cleared by the reader.
+        without_ledger: the limits whose bucket a steward of 0.4.0 has stored, with its revision.
     """
 
     def __init__(self, client: JobClient, places: KeyLayout, revision: int) -> None:
         """Prepare; `see` must get all events after `revision`, once `read_heads` has returned."""
         self.backlog = Backlog()
         self.lanes = self.backlog.lanes
-        self.started: dict[str, None] = {}
+        self.metered: dict[str, bool] = {}
+        self.without_ledger: dict[str, int] = {}
         self.usage = Usage()
         self.revision = self._first_revision = revision
+        self._in_ledger: set[str] = set()
+        """The limits whose bucket said SEE_LEDGER; any other includes the keys of its ledger."""
         self._client = client
         self._prefix = places.limits
         self._tails: deque[tuple[bytes, bytes]] = deque()
@@ -90,6 +97,10 @@ class LimitMirror:
             elif part == b"admitted":
                 self._count(name, job, event.kv if is_put else None)
                 (filled if is_put else woken)[name] = None
+            elif part == b"spent":
+                is_owed = is_put and job != BALANCE
+                self.usage.set_spent(name, job, event.kv if is_put else None, is_owed=is_owed)
+                self.metered |= {name: True} if is_owed else {}
             elif part == b"line":
                 (self.backlog.enter_line if is_put else self.backlog.leave_line)(name, job)
             elif part == b"pause":
@@ -99,6 +110,7 @@ class LimitMirror:
             elif part == b"rule":
                 self.usage.set_rule(name, event.kv if is_put else None)
                 ruled.append(name)
+                self.metered.update(dict.fromkeys(self.usage.with_ledgers(name), False))
                 concerned = self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
                 woken.update(dict.fromkeys(concerned))
         for ticket, limits in arrived.items():
@@ -126,10 +138,27 @@ class LimitMirror:
             elif part == b"pause":
                 self.usage.set_pause(name, job, is_set=True)
                 named.append(name)
-            elif part == b"bucket" and (bucket := decode_bucket(kv.value)):
-                self.usage.set_bucket(name, bucket, kv.mod_revision)
+            elif part in (b"bucket", b"spent"):
+                self._take_tokens(name, part, job, kv)
                 named.append(name)
         return named
+
+    def _take_tokens(self, name: str, part: bytes, entry: bytes, kv: KeyValue) -> None:
+        """Note a bucket, or a key of the ledger that follows it."""
+        bucket = None
+        if part == b"bucket" and kv.value == SEE_LEDGER:
+            self._in_ledger.add(name)
+        elif part == b"bucket":
+            bucket, self.without_ledger[name] = decode_bucket(kv.value), kv.mod_revision
+        elif entry == BALANCE:
+            self.usage.set_spent(name, entry, kv, is_owed=False)
+            bucket = bucket_in(kv.value) if name in self._in_ledger else None
+            if self.without_ledger.get(name) == kv.mod_revision:
+                del self.without_ledger[name]
+        elif kv.mod_revision <= self._first_revision:  # newer ones come by the watch
+            self.usage.set_spent(name, entry, kv, is_owed=name in self._in_ledger)
+        if bucket:
+            self.usage.set_bucket(name, bucket, kv.mod_revision)
 
     def _count(self, name: str, job: bytes, entry: KeyValue | None) -> None:
         """Note the entry of an admitted job; None if it was deleted."""
@@ -141,7 +170,7 @@ class LimitMirror:
             if usage.occupy(name, ticket, cost) and is_ticket(ticket):
                 self.backlog.expect(queue_in(ticket))
         if usage.set_pending(name, ticket, is_pending=is_pending):
-            self.started[name] = None
+            self.metered.setdefault(name, False)
 
     def _parts(self, key: bytes) -> tuple[str, bytes, bytes]:
         """Return the limit, the kind and the job id of a key; those it lacks are empty."""

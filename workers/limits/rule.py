@@ -7,7 +7,6 @@ The rule of a pattern such as "tenant.*" applies to each limit whose name begins
 unless that has a rule of its own, or fits a longer pattern.
 """
 
-import math
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -23,11 +22,12 @@ from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, PATTERN_DOTS_MAX, limit_name, rule_names
 from coord.workers.jobs.limit_names import QUEUE as QUEUE
+from coord.workers.jobs.limit_units import BURST_MS as BURST_MS
+from coord.workers.jobs.limit_units import NUMBER_MAX as NUMBER_MAX
+from coord.workers.jobs.limit_units import burst_of, units_of
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.jobs.order import width_of
 
-NUMBER_MAX = 1_000_000_000
-BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
 COST_CHARS_MAX = 200
 _WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text
 _PLACEHOLDER = re.compile(r"\{[^\W\d]\w*\}")
@@ -57,7 +57,7 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
     @property
     def burst_max(self) -> int:
         """How many jobs start at once after a quiet time."""
-        return self.burst or max(1, self.rate * BURST_MS // self.period_ms)
+        return burst_of(self.rate, self.period_ms, self.burst)
 
     def __str__(self) -> str:
         parts = []
@@ -71,13 +71,7 @@ class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=Tr
 
     def cost_of(self, job: Job) -> int | None:
         """Return how many units a job takes, rounded up to at least 1; None if it does not say."""
-        if not self.cost:
-            return 1
-        found = job.args.get(self.cost, job.headers.get(self.cost))
-        try:
-            return min(max(1, math.ceil(float(found))), NUMBER_MAX)  # type: ignore[arg-type]
-        except (TypeError, ValueError, OverflowError):
-            return None
+        return units_of(job, self.cost)
 
 
 Rule = Limit  # the same, by another name

@@ -18,14 +18,16 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.direct_admission import SEE_LEDGER
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.limit_names import rule_names
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.jobs.transitions import read_admission
-from coord.workers.limits.bucket import Bucket, decode_bucket
+from coord.workers.limits.bucket import Bucket, charged, decode_bucket
 from coord.workers.limits.fifo import Line, order
 from coord.workers.limits.kind import LimitKind
+from coord.workers.limits.ledger import bucket_in, units_after
 from coord.workers.limits.rule import (
     Limit,
     StoredRule,
@@ -41,6 +43,7 @@ LIMITS_MAX = 160  # per read
 ENTRIES_MAX = 10_000  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
 _COUNTED = (b"admitted/", b"waiting/", b"pause/")
+_IN_LEDGER = Bucket(0, 0)  # in a view, until its ledger was read
 
 
 @frozen
@@ -141,7 +144,30 @@ async def read_limits(
             entries = filter(None, (_entry(places.waiting(name), kv) for kv in kvs))
             counts = admitted.count, waiting.count, pauses.count
             views[name] = _view(name, rule, only(bucket), counts, now_unix_ms, entries)
-    return await _with_units(client, places, views)
+    return await _with_units(
+        client, places, await _with_ledgers(client, places, views, now_unix_ms)
+    )
+
+
+async def _with_ledgers(
+    client: JobClient, places: KeyLayout, views: dict[str, LimitView], now_unix_ms: int
+) -> dict[str, LimitView]:
+    """Take the buckets that producers have drawn on from their ledgers, a moment later."""
+    drawn = [view for view in views.values() if view.bucket is _IN_LEDGER]
+    replies = await read_each(
+        client, [ops.get(places.ledger(it.name), prefix=True) for it in drawn]
+    )
+    for view, reply in zip(drawn, replies, strict=True):
+        entries, kept, revision = list(reply.kvs), None, 0
+        if entries and entries[0].key == places.ledger(view.name):
+            balance = entries.pop(0)
+            kept, revision = bucket_in(balance.value), balance.mod_revision
+        stored = StoredRule(rule=view.rule, revision=view.rule_revision)
+        bucket = bucket_of(stored, kept, revision, now_unix_ms)
+        if bucket and view.rule:
+            bucket = charged(view.rule, bucket, units_after(entries, view.rule_revision))
+        views[view.name] = evolve(view, bucket=bucket)
+    return views
 
 
 async def _with_units(
@@ -186,6 +212,7 @@ async def count_limits(client: JobClient, places: KeyLayout, now_unix_ms: int) -
         )
         for name in names
     }
+    views = await _with_ledgers(client, places, views, now_unix_ms)
     return list((await _with_units(client, places, views)).values())
 
 
@@ -233,12 +260,13 @@ def _view(
     entries: Iterable[tuple[JobId, KeyValue]] = (),
 ) -> LimitView:
     counted = (decode_bucket(bucket.value), bucket.mod_revision) if bucket else (None, 0)
+    is_in_ledger = bucket is not None and bucket.value == SEE_LEDGER
     admitted, waiting, pauses = counts
     return LimitView(
         name=name,
         rule=stored.rule,
         rule_revision=stored.revision,
-        bucket=bucket_of(stored, *counted, now_unix_ms),
+        bucket=_IN_LEDGER if is_in_ledger else bucket_of(stored, *counted, now_unix_ms),
         admitted=admitted,
         waiting_count=waiting,
         waiting=tuple(sorted(entries, key=lambda entry: order(entry[0]))),

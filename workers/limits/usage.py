@@ -10,18 +10,22 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache, partial
 
 from coord.protocol.model import KeyValue
+from coord.workers.jobs.direct_admission import SUMMED_MAX
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.limit_names import rule_names
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.limits.bucket import (
     Bucket,
+    charged,
     filled,
     full,
+    lacking,
     taken,
     tokens,
     tokens_unix_ms,
     with_pending,
 )
+from coord.workers.limits.ledger import BALANCE, units_after, units_in
 from coord.workers.limits.rule import (
     Limit,
     StoredRule,
@@ -92,6 +96,10 @@ class Usage:
         self._pauses: dict[str, set[bytes]] = {}
         self._unsaved: set[str] = set()
         """The limits whose stored bucket has another number of pending jobs."""
+        self._ledgers: dict[str, dict[bytes, int]] = {}
+        """The tokens in each key of the ledgers."""
+        self._owed: dict[str, list[KeyValue]] = {}
+        """Those of the keys whose tokens are yet to be taken from the buckets."""
 
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Note the key of a rule; None if it was removed, and its bucket with it."""
@@ -280,6 +288,44 @@ class Usage:
             for by_limit in (self._admitted, self._costs, self._last_costs):
                 by_limit.pop(limit, None)
 
+    # --- rates ---
+
+    def set_spent(self, limit: str, name: bytes, kv: KeyValue | None, *, is_owed: bool) -> None:
+        """Note a key of a ledger, or None if it was deleted, and whether to charge the bucket."""
+        ledger = self._ledgers.setdefault(limit, {})
+        if kv is None:
+            ledger.pop(name, None)
+        else:
+            ledger[name] = units_in(kv.value)
+            if is_owed:
+                self._owed.setdefault(limit, []).append(kv)
+        if not ledger:
+            del self._ledgers[limit]
+
+    def with_ledgers(self, name: str) -> list[str]:
+        """Return the limits with a ledger: the one named, or those of a pattern."""
+        if is_pattern(name):
+            return [each for each in self._ledgers if each.startswith(name[:-1])]
+        return [name] if name in self._ledgers else []
+
+    def lacking(self, limit: str, now_unix_ms: int) -> int:
+        """Bring the bucket of a limit up to date; return how many tokens it lacks of the burst."""
+        stored, bucket = self._rate(limit, now_unix_ms)
+        return lacking(stored.rule, bucket) if stored.rule and bucket else 0
+
+    def is_settled(self, limit: str, now_unix_ms: int) -> bool:
+        """Tell whether the ledger of a limit is only a balance that is still right."""
+        ledger = self._ledgers.get(limit) or {BALANCE: 0}
+        return ledger == {BALANCE: self.lacking(limit, now_unix_ms)}
+
+    def is_crowded(self, limit: str, now_unix_ms: int) -> bool:
+        """Tell whether a ledger will soon keep producers from tokens that the bucket has."""
+        ledger, rule = self._ledgers.get(limit, {}), self._rule_of(limit).rule
+        total = sum(ledger.values())
+        regained = total - self.lacking(limit, now_unix_ms)
+        is_tight = rule is not None and regained > 0 and regained >= 2 * (rule.burst_max - total)
+        return is_tight or len(ledger) > SUMMED_MAX // 2
+
     def spend(
         self, limit: str, count: int, now_unix_ms: int, metered: Sequence[Ticket] = ()
     ) -> Bucket | None:
@@ -342,24 +388,26 @@ class Usage:
 
         Otherwise every tenant that ever had a job would keep a key.
         """
-        if limit in self._rules or self.refill_unix_ms(limit, now_unix_ms) is not None:
+        if self.refill_unix_ms(limit, now_unix_ms) is not None:
             return False
-        if limit in self._pending and self.has_rate(limit):
+        if (limit in self._rules or limit in self._pending) and self.has_rate(limit):
             return False
         self._unsaved.discard(limit)
-        return self._buckets.pop(limit, None) is not None
+        return self._buckets.pop(limit, None) is not None or limit in self._ledgers
 
     def _rate(self, limit: str, now_unix_ms: int) -> tuple[StoredRule, Bucket | None]:
-        stored = self._rule_of(limit)
+        stored, owed = self._rule_of(limit), self._owed.pop(limit, None)
         if stored.rule is None or not stored.rule.rate:
             return stored, None
         kept, revision = self._buckets.get(limit, (None, 0))
         bucket = bucket_of(stored, kept, revision, now_unix_ms)
         assert bucket is not None
+        if owed:
+            bucket = charged(stored.rule, bucket, units_after(owed, stored.revision))
         if bucket.pending != (pending := self._units(limit, self._pending)):
             bucket = with_pending(stored.rule, bucket, pending)
             self._unsaved.add(limit)
-        if kept is not None or pending:
+        if kept is not None or pending or owed:
             # Counted from now on, also if the clock of the previous steward was ahead.
             self.set_bucket(limit, bucket, stored.revision)
         return stored, bucket

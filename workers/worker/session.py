@@ -146,7 +146,7 @@ class WorkerSession:
             wants_success=self._subscriptions.wants_success,
         )
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
-        self._starts = StartReports(client, places)
+        self._starts = StartReports(client, places, timer)
         store = JobStore(client, places, timer)
         self._runaways = RunawayGuard(store)
         self._recorder = Recorder(store, pool, self._spawn, self._runaways.add_children)

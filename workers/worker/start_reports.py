@@ -1,7 +1,8 @@
 """Tells the steward that jobs under a rate have started.
 
 Until then, such a job keeps its token out of the bucket (`limits.rule`), so that jobs which were
-admitted at different times cannot start together. A job that ends needs no report any more.
+admitted at different times cannot start together. A job that ends needs no report any more. So
+the report may wait a little for that end if the job's producer has found the rate to have room.
 """
 
 import asyncio
@@ -12,6 +13,8 @@ import structlog
 
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import report_start
 from coord.workers.worker.held_job import HeldJob
@@ -25,16 +28,21 @@ log = structlog.get_logger("workers")
 class StartReports:
     """The reports of one worker in one session; there is at most one for each held job."""
 
-    def __init__(self, client: KeyStore, places: KeyLayout) -> None:
+    def __init__(self, client: KeyStore, places: KeyLayout, timer: Timer) -> None:
         self._client = client
         self._places = places
         self._unsent: dict[bytes, HeldJob] = {}
-        self._added = asyncio.Event()
+        self._timer = timer
+        self._due_unix_ms: int | None = None
+        self._is_sooner = asyncio.Event()
 
     def add(self, held: HeldJob) -> None:
         """Report that a job has started."""
         self._unsent[held.kv.key] = held
-        self._added.set()
+        due_unix_ms = self._timer.now_unix_ms() + held.job.report_within_ms
+        if self._due_unix_ms is None or due_unix_ms < self._due_unix_ms:
+            self._due_unix_ms = due_unix_ms
+            self._is_sooner.set()
 
     def discard(self, jobs: Iterable[HeldJob]) -> None:
         """Drop the reports of jobs that need none any more."""
@@ -43,10 +51,12 @@ class StartReports:
                 del self._unsent[held.kv.key]
 
     async def send(self) -> None:
-        """Send reports as they are added, until cancelled."""
+        """Send all reports whenever one is due, until cancelled."""
         while True:
-            await self._added.wait()
-            self._added.clear()
+            while self._due_unix_ms is None or self._timer.now_unix_ms() < self._due_unix_ms:
+                self._is_sooner.clear()
+                await until_set(self._is_sooner, self._timer, self._due_unix_ms)
+            self._due_unix_ms = None
             while started := list(itertools.islice(self._unsent.values(), REPORTS_MAX)):
                 moves = (report_start(self._places, each.id, each.kv, each.job) for each in started)
                 try:

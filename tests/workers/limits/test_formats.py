@@ -7,13 +7,19 @@ import msgspec
 import pytest
 
 from coord.simulation.jobs.harness.job_world import JobWorld
+from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop
-from coord.workers import Gate, Job, Order, Signal
+from coord.workers import Gate, Job, Limit, LimitStore, Order, Signal
+from coord.workers.jobs.direct_admission import inviting
 from coord.workers.jobs.features import announcing
+from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import admit_if
 from coord.workers.limits.bucket import Bucket
+from coord.workers.limits.ledger import settling
 from coord.workers.pipelines.spec import JobTemplate
 
+LEDGER = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")
 VALUES = {
@@ -42,3 +48,23 @@ async def test_keys_are_written_as_in_the_golden_file():
     await world.client.txn(success=announcing(world.places, "w", 0))
     stored = (await world.client.get(b"coord/", prefix=True)).kvs
     assert GOLDEN["keys"].items() <= {kv.key.decode(): kv.value.decode() for kv in stored}.items()
+
+
+@in_loop
+async def test_a_direct_admission_is_written_as_in_the_golden_file():
+    world = JobWorld()
+    places, jobs = world.places, JobStore(world.client, world.places, world.timer)
+    term = await new_term(world.client, places)
+    limits = LimitStore(world.client, places, world.timer)
+    await limits.set("api", Limit(rate=10, burst=10, cost="n"))
+    balance = settling(places, "api", 0, Bucket(9_000, 5), 1)
+    await world.client.txn(success=[inviting(places, term.guard()), *balance])
+    await jobs.cancel(await jobs.enqueue("q", Job("f", limits=("api",))))
+    await jobs.enqueue("q", Job("f", {"n": 3}, limits=("api",)))
+    stored = {kv.key: kv.value for kv in (await world.client.get(b"coord/", prefix=True)).kvs}
+    stored[places.invitation] = stored[places.invitation].hex().encode()
+    for key, value in LEDGER["keys"].items():
+        assert stored[key.encode()] == value.encode()
+    (kv,) = (await world.client.get(world.q.ready, prefix=True)).kvs
+    job, golden = decode_job(kv.value), msgspec.json.decode(LEDGER["job"], type=Job)
+    assert job == msgspec.structs.replace(golden, args={"n": 3}, limits=("api",))

@@ -46,6 +46,8 @@ async def test_each_limit_has_its_own_rate_and_leaves_no_key_behind() -> None:
             await world.advance(500)
     for held in (await world.client.get(world.q.held, prefix=True)).kvs:
         await world.end(held)
+    async with at_work(world, AdmissionChore):
+        await world.advance(1_000)
     assert await world.items(world.places.limits) == ["rule"]
 
 

@@ -40,4 +40,5 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         }
         app.jobs.purge("mail", State.DEAD)
         kit.advance(days=60)  # for the record of the purge
-        assert everything(kit)[1:] == ["coord/limit/few/bucket", "coord/limit/few/rule"]
+        own = [f"coord/limit/few/{part}" for part in ("bucket", "rule", "spent/")]
+        assert everything(kit)[1:] == own

@@ -14,7 +14,7 @@ from coord.simulation.jobs.job_rules import JobRules
 from coord.simulation.jobs.loss_rules import LossRules
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.limits.bucket import decode_bucket
+from coord.workers.limits.ledger import bucket_in
 from coord.workers.limits.rule import Rule
 
 
@@ -36,7 +36,7 @@ class Witness:
         self.serving: set[str] = set()
         """The names of the living workers."""
         self._places = places
-        self._bucket = places.bucket(paced_limit)
+        self._ledger = places.ledger(paced_limit)
         self._admitted = places.admitted(paced_limit)
         self._lost_s: dict[JobId, float] = {}
         self._explained: dict[str, tuple[float, int]] = {}
@@ -107,11 +107,14 @@ class Witness:
 
     def _note_pace(self, events: list[Event]) -> None:
         puts = [event.kv for event in events if event.kind is EventKind.PUT]
-        bucket = next((decode_bucket(kv.value) for kv in puts if kv.key == self._bucket), None)
+        bucket = next((bucket_in(kv.value) for kv in puts if kv.key == self._ledger), None)
         # A worker writes the entry again when it reports the start.
         count = sum(kv.version == 1 and kv.key.startswith(self._admitted) for kv in puts)
         if bucket is not None:
             self.paced.append((bucket.at_unix_ms, count))
+        elif count and any(kv.key.startswith(self._ledger) for kv in puts):
+            # A producer knows no time, so the tokens must have been there at the last balance.
+            self.paced.append((self.paced[-1][0] if self.paced else 0, count))
         elif count:
             self.violations.append(f"revision {puts[0].mod_revision}: passed and not counted")
 

@@ -1,0 +1,61 @@
+"""The ledger of a rate, by which producers take tokens without a clock. No I/O.
+
+Its first key is the steward's balance: a bucket, and after a blank the number of tokens that it
+lacks of the burst. A producer appends a key with the tokens that it takes, on the condition that
+the sum of the ledger stays within the burst (`jobs.direct_admission`). A bucket only gains with
+time, so that sum is never less than what the bucket lacks.
+
+The steward takes these tokens from its bucket when it hears of them. Later it settles the ledger:
+it replaces the keys that it has heard of with a new balance. Until then the key of the bucket says
+SEE_LEDGER, so that a steward of 0.4.0, which knows no ledger, does not spend the tokens again.
+"""
+
+from collections.abc import Iterable
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, CompareResult, CompareTarget, TxnOp
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.limits.bucket import Bucket, decode_bucket, encode_bucket
+
+BALANCE = b""  # the name of the first key
+
+
+def units_in(value: bytes) -> int:
+    """Return the number of tokens in a key of a ledger."""
+    number = value.rpartition(b" ")[2]
+    return int(number) if number.isdigit() else 1
+
+
+def bucket_in(balance: bytes) -> Bucket | None:
+    """Return the bucket of a balance; None if the value is not one."""
+    return decode_bucket(balance.rpartition(b" ")[0])
+
+
+def units_after(entries: Iterable[KeyValue], revision: int) -> int:
+    """Return the tokens in those keys of producers that are newer than a rule."""
+    return sum(units_in(kv.value) for kv in entries if kv.mod_revision > revision)
+
+
+def settling(
+    places: KeyLayout, limit: str, revision: int, left: Bucket | None, lacking: int = 0
+) -> tuple[TxnOp, ...]:
+    """Return the operations that store a bucket.
+
+    Args:
+        places: the keys of the space.
+        limit: the name of the limit.
+        revision: the bucket includes what producers have taken up to this revision.
+        left: the bucket; None to delete a full one.
+        lacking: how many tokens it lacks of the burst.
+    """
+    ledger, key = places.ledger(limit), places.bucket(limit)
+    first, end = ops.key_after(ledger), ops.prefix_end(ledger)
+    is_whole = Compare(first, CompareTarget.MOD, CompareResult.LESS, revision + 1, end)
+    heard = ops.delete(first, range_end=ledger + b"%016x" % (revision + 1))
+    balance: TxnOp = ops.delete(ledger)
+    bucket: TxnOp = ops.delete(key)
+    if left is not None:
+        value = encode_bucket(left)
+        balance, bucket = ops.put(ledger, b"%b %d" % (value, lacking)), ops.put(key, value)
+    return balance, ops.txn([is_whole], [ops.delete(first, range_end=end), bucket], [heard])
