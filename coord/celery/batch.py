@@ -1,6 +1,5 @@
 """Sends many messages in one transaction, or with conditions and further operations."""
 
-import logging
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -17,8 +16,6 @@ TRIES_MAX = 5
 MESSAGES_MAX = 256
 MESSAGE_BYTES_MAX = 400_000
 """How many bytes of messages one transaction has at most, if it has more than one message."""
-
-log = logging.getLogger("coord.celery")
 
 
 @contextmanager
@@ -53,7 +50,7 @@ def send_once(
 ) -> Iterator[None]:
     """Collect the messages that this thread sends in the block, and send them at most once.
 
-    Messages to other clusters are sent at once.
+    All are sent or none, even if this process dies. Messages to other clusters are sent at once.
 
     Args:
         cluster: the connection to the cluster.
@@ -77,8 +74,7 @@ def send_once(
     try:
         send()
     except Refused as error:
-        # Once the marks are written, another try would send nothing and hide the error.
-        if leases is None or batch.has_sent or not leases.forget_if_lost(error):
+        if leases is None or not leases.forget_if_lost(error):
             raise
         send()
 
@@ -94,8 +90,6 @@ class Batch:
         self._address = address
         self._publications: list[Publication] = []
         self._sender: tuple[ClusterConnection, Broker] | None = None
-        self.has_sent = False
-        """Whether its first transaction has succeeded."""
 
     @property
     def is_empty(self) -> bool:
@@ -119,27 +113,16 @@ class Batch:
         return True
 
     def send(self, compare: Sequence[Compare] = (), success: Sequence[TxnOp] = ()) -> None:
-        """Send all messages. Conditions and further operations go into the first transaction.
+        """Send all messages. With conditions, all are sent or none; see `Broker.publish`.
 
-        If the conditions do not hold, nothing is sent.
+        Further operations run once, in the transaction that has the conditions.
         """
         if self._sender is None:
             return
         cluster, broker = self._sender
-        parts = list(_split(self._publications))
-        if compare and len(parts) > 1:  # once the first part is sent, nobody sends the others again
-            log.warning(
-                "only %d of the %d tasks in the body of a chord fit into the transaction that ends "
-                "it; the others are lost if this worker dies before it has sent them. Let the body "
-                "be one task with acks_late that sends the group.",
-                len(parts[0]),
-                len(self._publications),
-            )
-        for part in parts:
-            if not _send(cluster, broker, part, compare, success):
-                return
-            compare = success = ()
-            self.has_sent = True
+        for part in [self._publications] if compare else _split(self._publications):
+            _send(cluster, broker, part, compare, success)
+            success = ()
 
 
 def _send(
@@ -148,15 +131,15 @@ def _send(
     publications: Sequence[Publication],
     compare: Sequence[Compare],
     success: Sequence[TxnOp],
-) -> bool:
+) -> None:
     # Without a condition that the first success makes false, a retry could send messages twice.
     for tries_left in reversed(range(TRIES_MAX if compare else 1)):
         try:
-            return cluster.run(broker.publish(publications, compare, success))
+            cluster.run(broker.publish(publications, compare, success))
+            return
         except (MaybeDone, Unavailable) as error:
             if not tries_left or error.code is ErrorCode.STOPPING:
                 raise
-    raise AssertionError
 
 
 def _split(publications: Sequence[Publication]) -> Iterator[list[Publication]]:

@@ -12,6 +12,7 @@ from coord.celery.large_values import LargeValues
 from coord.celery.prefix_reads import list_keys
 from coord.celery.publisher import QUEUES_MAX, OutgoingMessage, Publisher, QueueInfo
 from coord.celery.stored_message import decode_message
+from coord.celery.unsent import UnsentMessages
 from coord.celery.unsupported import check_exchange
 from coord.client import ops
 from coord.client.client import Client
@@ -63,6 +64,7 @@ class Broker:
         self._fail = fail
         self._patient = patient
         self._publisher = Publisher(client, keys)
+        self._unsent = UnsentMessages(client, keys, self._publisher)
         self._large = LargeValues(client, keys.prefix)
         self._declared: dict[str, QueueInfo] = {}
         self._looked_up: dict[str, QueueInfo] = {}
@@ -100,12 +102,14 @@ class Broker:
 
         Args:
             publications: the messages.
-            compare: conditions; if one does not hold, nothing is published.
+            compare: conditions; if one does not hold, nothing is published. A caller that has any
+                could not send a rest again, so all messages are then published or none.
             success: more operations to run in the transaction.
 
         Returns:
             Whether the conditions held.
         """
+        publisher = self._unsent if compare else self._publisher
         exchanges = sorted({each.exchange for each in publications if each.exchange})
         # These copies count, although other calls may replace them meanwhile.
         tables = await self._tables(exchanges)
@@ -117,7 +121,7 @@ class Broker:
             ]
             conditions = [*compare, *map(self.exchanges.unchanged, tables, tables.values())]
             reads = [read for name in exchanges for read in self.exchanges.reads(name)]
-            reply = await self._publisher.publish(messages, conditions, success, reads)
+            reply = await publisher.publish(messages, conditions, success, reads)
             if reply.succeeded:
                 return True
             for number, name in enumerate(exchanges):

@@ -2,7 +2,8 @@
 
 Each task of the header stores its result under its own key. So a task that runs twice counts once,
 and the transaction that stores the last result also shows that it is the last one. The body is sent
-on condition that the chord still exists. If two tasks both see the last result, it is sent once.
+on condition that the chord still exists. If two tasks both see the last result, it is sent once. A
+body that does not fit into that transaction is stored by it instead; see `unsent.py`.
 
 Keys, after the prefix of the URL: chord/GROUP/size, chord/GROUP/more/ID (tasks added while it ran),
 chord/GROUP/part/INDEX-TASK (results), and, after the chord has ended, chord/GROUP/joined.

@@ -23,8 +23,9 @@ from coord.celery.ack_writer import AckWriter
 from coord.celery.admission import Admission
 from coord.celery.keys import TIME_DIGITS, Keys, unquoted
 from coord.celery.large_values import LargeValues
-from coord.celery.publisher import NO_ACK, ONE_SLOT
+from coord.celery.publisher import NO_ACK, ONE_SLOT, Publisher
 from coord.celery.stored_message import StoredMessage, decode_message
+from coord.celery.unsent import UnsentMessages
 from coord.client import ops
 from coord.client.client import Client
 from coord.client.session import Session
@@ -359,8 +360,13 @@ class Consumer:
                 self._fail(error)
 
     async def _take_part(self) -> None:
-        """Be registered in the space, and move its delayed messages if elected."""
-        await first_of(self._admission.run(), self._move_delayed())
+        """Be registered in the space, and bring delayed and unsent messages to their queues."""
+        await first_of(self._admission.run(), self._move_delayed(), self._send_unsent())
+
+    async def _send_unsent(self) -> None:
+        await self._admission.granted.wait()
+        client, keys = self._client, self._keys
+        await UnsentMessages(client, keys, Publisher(client, keys)).take_over(self._session)
 
     async def _move_delayed(self) -> None:
         await self._admission.granted.wait()

@@ -11,6 +11,8 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     got/C/Q/P ID               the same, but fetched with basic_get
     later/MS P Q/ID            to be delivered at a time: Unix milliseconds as 16 hex digits
     mover/                     election of the connection that moves due messages to ready/
+    unsent/NAME/N              refers to messages that count as sent, see `unsent.py`
+    finisher/                  lock of the connection that publishes them for a dead sender
     worker/C                   C consumes or is a beat, so no hold can be set; under C's lease
     hold/                      the reasons why no connection may consume, see `admission.py`
     known/Q                    Q was declared; the time to live of its messages, if they have one
@@ -18,8 +20,9 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     bind/E/Q/KEY/C             a binding; C is empty if it does not end with a connection
     beat/                      see `beat_entries.py` and `scheduler.py`
     result/, group/, chord/    see `results.py` and `chords.py`
-    large/queue/Q/NAME/N       the parts of large messages, see `large_values.py`; also of results
-                               and chords, after large/result/TASK/ and large/chord/GROUP/
+    large/queue/Q/NAME/N       the parts of large messages, see `large_values.py`; also of results,
+                               chords and unsent messages, after large/result/TASK/,
+                               large/chord/GROUP/ and large/unsent/
 """
 
 from functools import lru_cache
@@ -104,6 +107,16 @@ class Keys:
     def mover(self) -> bytes:
         """The election of the connection that moves due messages; named by the same recipe."""
         return self.prefix + b"mover/"
+
+    @property
+    def unsent(self) -> bytes:
+        """Prefix of the messages that count as sent, but are not yet in their queues."""
+        return self.prefix + b"unsent/"
+
+    @property
+    def finisher(self) -> bytes:
+        """The lock of the connection that publishes them if their sender has died."""
+        return self.prefix + b"finisher"
 
     def worker(self, connection: bytes) -> bytes:
         """The key that exists while a connection consumes."""

@@ -60,7 +60,7 @@ class QueueInfo:
 
 @frozen
 class OutgoingMessage:
-    """A message to be published.
+    """A message to be published. It is stored with these names, see `unsent.py`.
 
     Attributes:
         queue: where it goes.
@@ -120,23 +120,30 @@ class Publisher:
         Raises:
             MaybeDone: also if only the first messages were published.
         """
-        first, *others = self._portions(messages)
-        reply = await self._send(first, tuple(compare), tuple(success), tuple(failure))
+        first, *others = self.portions(messages)
+        reply = await self.send(first, tuple(compare), tuple(success), tuple(failure))
         if reply.succeeded:
             try:
                 for portion in others:
-                    await self._send(portion)
+                    await self.send(portion)
             except NotDone as error:
                 raise MaybeDone(f"only some messages were sent: {error}", error.code) from error
         return reply
 
-    def _portions(self, messages: Sequence[OutgoingMessage]) -> Iterator[list[OutgoingMessage]]:
-        """Yield the messages for each transaction; at least one list."""
+    def portions(
+        self, messages: Sequence[OutgoingMessage], *, with_bodies: bool = False
+    ) -> Iterator[list[OutgoingMessage]]:
+        """Yield the messages for each transaction; at least one list.
+
+        Large bodies are stored outside of the transaction, so they only count `with_bodies`.
+        """
         portion: list[OutgoingMessage] = []
         room_bytes = VALUE_BYTES_MAX
         for message in messages:
             key_bytes = len(self._keys.ready(message.queue.name)) + KEY_SUFFIX_BYTES
-            value_bytes = min(len(message.value), DIRECT_BYTES_MAX)
+            value_bytes = len(message.value)
+            if not with_bodies:
+                value_bytes = min(value_bytes, DIRECT_BYTES_MAX)
             size_bytes = KEYS_PER_MESSAGE * key_bytes + 2 * value_bytes
             if portion and (size_bytes > room_bytes or len(portion) == TXN_MESSAGES_MAX):
                 yield portion
@@ -145,13 +152,14 @@ class Publisher:
             room_bytes -= size_bytes
         yield portion
 
-    async def _send(
+    async def send(
         self,
         messages: Sequence[OutgoingMessage],
         compare: Sequence[Compare] = (),
         success: Sequence[TxnOp] = (),
         failure: Sequence[TxnOp] = (),
     ) -> TxnReply:
+        """Publish one of the `portions` in one transaction; arguments as for `publish`."""
         return await self._expiry.retrying(
             lambda: self._transact(messages, compare, success, failure)
         )

@@ -60,10 +60,10 @@ def shop(space_url: str) -> Iterator[Any]:
 
 @pytest.fixture
 def start(space_url: str, tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
-    """Starts `celery -A shop ...`, and returns when its log contains `until`."""
+    """Starts `celery -A APP ...`, and returns when its log contains `until`."""
     running: list[subprocess.Popen[bytes]] = []
 
-    def started(*arguments: str, until: str) -> subprocess.Popen[bytes]:
+    def started(*arguments: str, until: str, app: str = "shop") -> subprocess.Popen[bytes]:
         log = tmp_path / f"celery-{len(running)}.log"
         environment = {
             "CELERY_BROKER_URL": space_url,
@@ -75,7 +75,7 @@ def start(space_url: str, tmp_path: Path) -> Iterator[Callable[..., subprocess.P
         }
         with log.open("wb") as output:
             process = subprocess.Popen(
-                [sys.executable, "-m", "celery", "-A", "shop", *arguments],
+                [sys.executable, "-m", "celery", "-A", app, *arguments],
                 cwd=tmp_path,
                 env=os.environ | environment,
                 stdout=output,

@@ -373,16 +373,3 @@ def test_a_chord_begun_by_an_older_version_ends_beside_those_with_similar_names(
     request = Context(id="b", group="süd/7", group_index=0, chord=app.signature("body"))
     app.backend.mark_as_done("b", 2, request)
     assert sent_arguments(app) == [[2]]
-
-
-@pytest.mark.parametrize(("size", "warnings"), [(256, 0), (257, 1)])
-def test_a_body_that_a_crash_could_cut_short_is_sent_with_a_warning(
-    app: Celery, caplog: pytest.LogCaptureFixture, size: int, warnings: int
-) -> None:
-    body = canvas.group([app.signature("body", app=app) for _ in range(size)], app=app)
-    app.backend.set_chord_size("g", 1)
-    request = Context(id="a", group="g", group_index=0, chord=body)
-    app.backend.on_chord_part_return(request, "SUCCESS", 1)
-    assert caplog.text.count(f"only 256 of the {size} tasks") == warnings
-    with app.connection_for_read() as connection:
-        assert kombu.Queue("celery")(connection.default_channel).purge() == size

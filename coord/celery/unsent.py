@@ -1,0 +1,136 @@
+"""Publishes all of some messages or none, even if they do not fit into one transaction.
+
+They are first stored in portions, as large values that soon expire. The transaction that has the
+caller's conditions keeps these values, and writes a key under unsent/ for each. From then on, the
+messages count as sent. The transaction that publishes a portion also deletes its key, on condition
+that it exists. So anybody may publish it, and only one succeeds.
+
+The sender does that at once. If it dies, a consumer sees that the first key stays, and takes over.
+"""
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from uuid import uuid4
+
+import msgspec
+
+from coord.celery.keys import Keys
+from coord.celery.large_values import LargeValues
+from coord.celery.prefix_reads import read_prefix
+from coord.celery.publisher import OutgoingMessage, Publisher
+from coord.client import ops
+from coord.client.client import Client
+from coord.errors import CoordError, MaybeDone, Misuse, Refused, Unavailable
+from coord.protocol.requests import Compare, TxnOp, TxnReply
+from coord.recipes.lock import Lock
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import KeptLease, UntilCompacted, next_batch, only
+from coord.recipes.parts.timer import WallTimer
+from coord.recipes.parts.waits import RETRY_S, pause_before_retry, until_gone
+
+STALLED_S = 2.0
+"""After so long without progress, a consumer takes over. That does no harm if the sender lives."""
+NESTED_OPS = 256
+"""A list of operations is limited, so those that keep the portions are nested in several."""
+OWNER = b"unsent"
+
+log = logging.getLogger("coord.celery")
+encode_portion = msgspec.msgpack.Encoder().encode
+decode_portion = msgspec.msgpack.Decoder(list[OutgoingMessage]).decode
+
+
+class UnsentMessages:
+    """The messages of one application that count as sent, but are not yet in their queues."""
+
+    def __init__(self, client: Client, keys: Keys, publisher: Publisher) -> None:
+        self._client = client
+        self._keys = keys
+        self._publisher = publisher
+        self._expiry = ExpiryLeases(client, WallTimer())
+        self._large = LargeValues(client, keys.prefix, self._expiry)
+
+    async def publish(
+        self,
+        messages: Sequence[OutgoingMessage],
+        compare: Sequence[Compare],
+        success: Sequence[TxnOp],
+        failure: Sequence[TxnOp],
+    ) -> TxnReply:
+        """Like `Publisher.publish`, but no error and no crash leaves only some published."""
+        portions = list(self._publisher.portions(messages, with_bodies=True))
+        if len(portions) == 1:
+            return await self._publisher.send(portions[0], compare, success, failure)
+        stored: dict[bytes, bytes] = {}
+
+        async def commit() -> TxnReply:
+            stored.clear()
+            prefix = self._keys.unsent + uuid4().hex.encode()
+            steps: list[TxnOp] = []
+            for number, portion in enumerate(portions):
+                key = prefix + b"/%08d" % number
+                stored[key] = await self._large.shorten(OWNER, encode_portion(portion), 0)
+                steps += [ops.put(key, stored[key]), *self._large.keep(stored[key], 0)]
+            starts = range(0, len(steps), NESTED_OPS)
+            nested = [ops.txn(success=steps[at : at + NESTED_OPS]) for at in starts]
+            return await self._client.txn(compare, [*nested, *success], failure)
+
+        reply = await self._expiry.retrying(commit)
+        if reply.succeeded:
+            try:
+                for (key, reference), portion in zip(stored.items(), portions, strict=True):
+                    await self._send(key, reference, portion)
+            except CoordError as error:
+                log.warning("some tasks are stored, and a worker will send them later: %s", error)
+        return reply
+
+    async def take_over(self, session: KeptLease) -> None:
+        """Publish what dead senders have left, until cancelled.
+
+        Raises:
+            SessionLost: the session ended; another consumer continues.
+            Unavailable: the client was closed.
+        """
+        lock = Lock(self._client, self._keys.finisher)
+        while True:
+            try:
+                await self._until_stalled()
+                if hold := await lock.try_acquire(session):
+                    try:
+                        for kv in await read_prefix(self._client, self._keys.unsent):
+                            await self._send_stored(kv.key, kv.value)
+                    finally:
+                        await hold.abandon()
+            except (Unavailable, MaybeDone) as error:
+                await pause_before_retry(error, RETRY_S)
+
+    async def _until_stalled(self) -> None:
+        """Return when the first portion has been the first for STALLED_S."""
+        client, unsent = self._client, self._keys.unsent
+        while True:
+            found = await client.get(unsent, prefix=True, limit=1)
+            if first := only(found):
+                try:
+                    async with asyncio.timeout(STALLED_S):
+                        await until_gone(client, first.key, first.create_revision, found.revision)
+                except TimeoutError:
+                    return
+            else:
+                with UntilCompacted():
+                    start = found.revision + 1
+                    async with client.watch(unsent, prefix=True, start_revision=start) as watch:
+                        await next_batch(watch)
+
+    async def _send_stored(self, key: bytes, reference: bytes) -> None:
+        """Publish a portion; one that is refused stays, and must not hold up the others."""
+        try:
+            if (value := await self._large.read(reference)) is not None:
+                await self._send(key, reference, decode_portion(value))
+            elif (await self._client.delete(key)).deleted:  # else somebody has just published it
+                log.error("the tasks of %r are lost, because their keys were deleted", key)
+        except (Refused, Misuse, msgspec.DecodeError) as error:
+            log.error("the tasks of %r cannot be sent, and are tried again: %s", key, error)
+
+    async def _send(self, key: bytes, reference: bytes, portion: Sequence[OutgoingMessage]) -> None:
+        sent = self._large.delete_with(key, reference)
+        await self._publisher.send(portion, [ops.exists(key)], [sent])
