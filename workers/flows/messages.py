@@ -130,11 +130,13 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
         sleep: what it waits for, if it is suspended.
         cancelled: the reason, if it ends as cancelled.
         lines: its last records, for its ending.
+        has_pending_undos: whether planned undos have not run; None if that is not known.
     """
 
     sleep: Sleep | None = None
     cancelled: str | None = None
     lines: tuple[JournalLine, ...] = ()
+    has_pending_undos: bool | None = None
 
 
 Request = (

@@ -158,6 +158,11 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         return self.status <= Status.CANCELLED
 
     @property
+    def is_pending_undo(self) -> bool:
+        """Whether it is an undo that has neither succeeded nor failed for good."""
+        return self.kind is Kind.UNDO and not self.is_final
+
+    @property
     def is_unreadable(self) -> bool:
         """Whether the last replay could not restore its value."""
         return self.note.startswith((UNREADABLE_NOTE, UNKEPT_NOTE))

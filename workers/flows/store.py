@@ -108,6 +108,12 @@ class FlowView:
         job = self.found.job
         return mark_of(job).version if job is not None and job.is_durable else 0
 
+    @property
+    def skipped_undos(self) -> list[str]:
+        """The names of the planned undos that have not run, if the job is dead."""
+        records = self.records if self.found.state is State.DEAD else {}
+        return [short_name(name) for name, record in records.items() if record.is_pending_undo]
+
     def waiting(self) -> Iterator[tuple[str, Record]]:
         """Yield the calls that wait."""
         return (each for each in self.records.items() if each[1].status is Status.WAITING)

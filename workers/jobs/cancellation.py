@@ -4,6 +4,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.role_fallback import send
@@ -14,6 +15,7 @@ from coord.workers.jobs.wakeup import act, resuming
 
 WAITING = (State.READY, State.LATER, State.PARKED)
 """The states of a job that has not ended and is not held by a worker."""
+UNDONE = "it was dead, and retried to run its undos"
 
 
 async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: str = "") -> State:
@@ -38,6 +40,21 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
     raise Contended
 
 
+async def undo_dead(site: Site, job_id: JobId, by: str) -> None:
+    """Let a dead durable function run its undos; see `JobStore.replay`."""
+    for _ in range(TRIES_MAX):
+        found = await find_surely(site, job_id)
+        if found.state is not State.DEAD:
+            hint = "" if found.state in ENDED else "; cancel it to run its undos"
+            raise NotReplayable(f"job {job_id} is {found.state.label}, not dead{hint}")
+        if found.job is None or not found.job.is_durable:
+            raise NotReplayable(f"job {job_id} is no durable function, so it has no undos")
+        move = await undoing(site, found, UNDONE, by)
+        if (await send(site.client, site.places, move.compare, move.ops)).succeeded:
+            return
+    raise Contended
+
+
 async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Move:
     """Return the step that asks a started durable function to undo its work, and wakes it."""
     asking = FlowKeys(site.places, found.id).asking_to_undo(act(site, reason, by))
@@ -47,7 +64,7 @@ async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Mo
     return Move(move.compare, (*move.ops, asking))
 
 
-async def cancelled(site: Site, found: JobStatus, reason: str) -> Move:
+async def cancelled(site: Site, found: JobStatus, reason: str, log: str = "") -> Move:
     """Return the step that ends a waiting job as cancelled.
 
     Raises:
@@ -62,6 +79,7 @@ async def cancelled(site: Site, found: JobStatus, reason: str) -> Move:
         job.name,
         attempt=job.tries + found.kv.claims,
         cause=reason,
+        log=log,
         created_unix_ms=job.created_unix_ms,
         ended_unix_ms=now,
         tags=job.tags,

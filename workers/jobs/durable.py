@@ -353,6 +353,11 @@ def to_undo(keys: FlowKeys, reason: str, now_unix_ms: int) -> TxnOp:
     return ops.txn([ops.value(plain, "==", reason)], [ops.delete(plain), asking])
 
 
+def undo_advice(job_id: JobId) -> str:
+    """Return what people can do about a dead job whose undos have not run."""
+    return f"`coord job retry --undo {job_id}` runs them, and without --undo the job continues"
+
+
 def decode_awaited(value: bytes) -> list[list[JobId]]:
     """Return the lists of `FlowKeys.awaiting`; none if the value is unreadable."""
     try:

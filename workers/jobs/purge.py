@@ -23,6 +23,7 @@ from coord.workers.jobs.transitions import Move, purge_dead, retract_left
 
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 REASON = "purged"
+NOT_UNDONE = "warning: if it has planned undos, they have not run; only a cancellation runs them"
 
 
 async def purge(site: Site, queue: str, state: State, until_revision: int = 0) -> int:
@@ -115,7 +116,7 @@ async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> int:
 
 async def _dropping(site: Site, found: JobStatus) -> Move:
     if found.state in WAITING and found.job is not None:
-        return await cancelled(site, found, REASON)
+        return await cancelled(site, found, REASON, NOT_UNDONE if found.job.is_durable else "")
     if found.state is State.DEAD:
         return purge_dead(site.places, found.id, found.kv, found.job)
     unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)

@@ -277,16 +277,17 @@ class JobStore:
         return await signals.signal_or_start(self.site, new, name, stored, by, idempotency_key)
 
     @recorded("job", "retry")
-    async def replay(self, job_id: JobId | str, *, by: str = "") -> None:
+    async def replay(self, job_id: JobId | str, *, by: str = "", undo: bool = False) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0.
 
-        A durable function continues where it has failed or is suspended. For `by`, see `cancel`.
+        A durable function continues where it has failed or is suspended. With `undo`, it runs its
+        planned undos instead, and ends as cancelled. For `by`, see `cancel`.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
-            NotReplayable: it is not dead.
+            NotReplayable: it is not dead; with `undo`, also if it is no durable function.
         """
-        await enqueue.replay(self.site, _parsed(job_id), by)
+        await (cancellation.undo_dead if undo else enqueue.replay)(self.site, _parsed(job_id), by)
 
     async def list(
         self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""
@@ -341,7 +342,8 @@ class JobStore:
 
         Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
         completely. A job that changes its state meanwhile is skipped, and with `until_revision`
-        also one that has arrived or changed after that revision.
+        also one that has arrived or changed after that revision. Durable functions do not run
+        their undos; `cancel` them for that.
 
         Returns:
             The number of removed jobs.

@@ -16,7 +16,7 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.flows.suspensions import suspended_groups
-from coord.workers.jobs.durable import RECORDS, FlowKeys, job_under
+from coord.workers.jobs.durable import DEAD, RECORDS, FlowKeys, job_under, undo_advice
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -58,18 +58,19 @@ async def _suspects(store: JobStore) -> dict[JobId, bool]:
     """Return the unfinished jobs that may have a finding, and whether that may be a warning."""
     prefix, now_unix_ms = store.places.flows, store.site.timer.now_unix_ms()
     found: dict[JobId, bool] = {}
-    last, records, size_bytes = None, 0, 0
+    last, records, size_bytes, was_dead = None, 0, 0, False
     async for page in Pages(store.client, prefix, limit=PAGE_RECORDS):
         for kv in page.kvs:
             if (job := job_under(prefix, kv.key)) is None:
                 continue
             if job != last:
-                last, records, size_bytes = job, 0, 0
+                last, records, size_bytes, was_dead = job, 0, 0, False
+            was_dead |= kv.key[len(prefix) + len(job) + 1 :] == DEAD.encode()  # before its records
             is_record = kv.key.startswith(RECORDS.encode(), len(prefix) + len(job) + 1)
             record = decode_record(kv.value) if is_record else None
             records, size_bytes = records + is_record, size_bytes + len(kv.value)
             is_large = records > REPLAYS_MANY or _is_large(records, size_bytes)
-            if is_large or (record and _may_need_a_person(record)):
+            if is_large or (record and _may_need_a_person(record, was_dead)):
                 found[job] = True
             elif record and _is_endless(record, now_unix_ms):
                 found.setdefault(job, False)
@@ -77,9 +78,10 @@ async def _suspects(store: JobStore) -> dict[JobId, bool]:
     return {job: found[job] for job, kv in zip(found, histories, strict=True) if kv is None}
 
 
-def _may_need_a_person(record: Record) -> bool:
+def _may_need_a_person(record: Record, was_dead: bool) -> bool:
     is_unindexed = record.kind is Kind.SUSPENSION and not record.cause
-    return is_unindexed or record.is_fatal or record.is_unreadable
+    is_skipped = was_dead and record.is_pending_undo
+    return is_unindexed or is_skipped or record.is_fatal or record.is_unreadable
 
 
 def _is_endless(record: Record, now_unix_ms: int) -> bool:
@@ -95,6 +97,9 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     """Yield what is wrong with one durable job."""
     about, name, job = f"job {view.found.id}", view.found.name, view.found.job
     see = f"see coord job show {view.found.id}"
+    if skipped := view.skipped_undos:
+        text = f"{name} is dead, and has not run {len(skipped)} of its undos"
+        yield warning(about, text, undo_advice(view.found.id))
     if suspension := view.suspension:
         if not suspension.cause:  # version 0.4.0 has written it, and no entry of the index
             yield warning(

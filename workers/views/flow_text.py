@@ -10,6 +10,7 @@ import msgspec
 from coord.workers.flows.history import entry_of, plain
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, Status, line_of, short_name
 from coord.workers.flows.store import FlowView
+from coord.workers.jobs.durable import undo_advice
 from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.states import State
@@ -103,6 +104,8 @@ def waits(view: FlowView) -> Iterator[str]:
         yield f"is suspended: {suspension.note}"
     if (undoing := view.records.get(UNDOING)) and view.found.state is not State.DEAD:
         yield f"is being undone: {headline(undoing.error) or 'cancelled'}"
+    if skipped := view.skipped_undos:
+        yield f"has not run {len(skipped)} of its undos; {undo_advice(view.found.id)}"
     for name, record in view.records.items():
         yield from _trouble(view, name, record)
     if view.found.state is State.LATER and not suspension:

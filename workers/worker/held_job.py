@@ -16,8 +16,9 @@ from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.durable import undo_advice
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import FLOW, Attempt, Job, JobId, JobOutcome
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.losses import after_losses
 from coord.workers.jobs.states import State
@@ -288,8 +289,7 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     if held.is_overdue or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms:
         how = "exceeded" if held.is_overdue else "ends before the next attempt"
         cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
-        log = _left_undone(held, outcome.log)
-        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, log))
+        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
     return verdict
 
 
@@ -324,12 +324,12 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         count = max(held.losses, sum(run.cause.startswith(LOST) for run in job.history))
         times = "once" if count == 1 else f"{count} times"
         cause = f"{LOST} {times}, and {IN_DOUBT}"
-        ending = _ending(held, State.DEAD, worker, now_unix_ms, cause, _left_undone(held))
+        ending = _ending(held, State.DEAD, worker, now_unix_ms, cause)
         last = Attempt(held.attempt - 1, ending.cause, worker, 0, now_unix_ms)
         return End(msgspec.structs.replace(ending, attempt=last.number), last)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
         cause = f"total limit of {job.total_limit_ms} ms exceeded"
-        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, _left_undone(held)))
+        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
     is_late = 0 < job.expires_unix_ms <= now_unix_ms
     if is_late and held.attempt == 1 and not (job.was_started or held.was_aborted):
         cause = "not started in time"
@@ -337,15 +337,14 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
     return None
 
 
-def _left_undone(held: HeldJob, log: str = "") -> str:
-    """Return the log of a job that is dead by a decision in which its code had no part."""
-    if held.flow is None and FLOW not in held.job.args:
-        return log
-    return (
-        f"{log}\nwarning: this durable function has ended outside its own code, so undos that it "
-        f"has planned may not have run. Continue it with `coord job retry {held.id}`, and cancel "
-        "it then to run them."
-    ).lstrip("\n")
+def _undo_warning(held: HeldJob) -> str:
+    """Return what the log of a dead job says of its undos; "" if none is left to run."""
+    is_durable = held.flow is not None or held.job.is_durable
+    has_pending = held.flow.left.has_pending_undos if held.flow else None
+    if not is_durable or has_pending is False:
+        return ""
+    which = "its planned undos have" if has_pending else "if it has planned undos, they have"
+    return f"warning: {which} not run; {undo_advice(held.id)}"
 
 
 def dead_letter(held: HeldJob, cause: str, worker: str, now_unix_ms: int) -> End:
@@ -388,6 +387,8 @@ def _ending(
     result_msgpack: bytes = b"",
 ) -> JobOutcome:
     job = held.job
+    if state is State.DEAD and (warning := _undo_warning(held)):
+        log = f"{log}\n{warning}".lstrip("\n")
     return JobOutcome(
         state=state,
         name=job.name,

@@ -15,6 +15,7 @@ from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
 from coord.cli.jobs.redraw import shown, watch_option
+from coord.cli.jobs.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
 from coord.workers.flows.store import suspended_lines
@@ -221,9 +222,14 @@ async def cancel(
 
 @job.command(name="retry")
 @click.argument("job_ids", type=JOB_ID, nargs=-1, required=True, metavar="ID...")
+@click.option(
+    "--undo",
+    is_flag=True,
+    help="Only run a durable function's undos, and end it as cancelled.",
+)
 @write_out()
 @with_job_store
-async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None:
+async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId], undo: bool) -> None:
     """Run dead jobs again, at their old place in the queue, with the attempts reset to 0.
 
     A durable function continues at the step that failed; its finished steps are not repeated,
@@ -236,7 +242,7 @@ async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None
         coord job retry mail:5000000000000012a0000
     """
     for job_id in job_ids:
-        await store.replay(job_id)
+        await store.replay(job_id, undo=undo)
         found = await store.find(job_id)
         _print_state(job_id, found.state if found else State.READY, form)
 
@@ -260,6 +266,7 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
     for job_id in wanted:
         if (state := (await find_surely(store.site, job_id)).state) is not State.DEAD:
             raise Refused(f"job {job_id} is {state.label}; only dead jobs can be deleted")
+    await warn_of_skipped_undos(store.site, [(it.queue, it.item) for it in wanted], [State.DEAD])
     confirm(f"delete {len(wanted)} dead job{'s' if len(wanted) > 1 else ''}", yes)
     for job_id in wanted:
         await store.delete(job_id, only_dead=True)

@@ -9,6 +9,7 @@ from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.known_names import known_option, known_queues, warn_unknown
 from coord.cli.jobs.redraw import shown, watch_option
+from coord.cli.jobs.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.recipes.items import under_former_name
 from coord.workers.jobs.cancellation import WAITING
@@ -149,6 +150,7 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
     """Clear a queue: cancel waiting jobs, and delete dead and finished ones.
 
     Asks for confirmation with the number of jobs. Running jobs continue; see `coord job cancel`.
+    Durable functions do not run their undos; a warning names those that have planned any.
 
     \b
     Example:
@@ -159,6 +161,8 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
     counted = 0 if yes else (await store.client.txn()).revision
     found = {state.value: await _count(store, name, state) for state in wanted}
     summary = ", ".join(f"{count} {state}" for state, count in found.items())
+    unfinished = {*WAITING, State.DEAD}.intersection(wanted)
+    await warn_of_skipped_undos(store.site, [(name, "")], unfinished)
     confirm(f"purge {sum(found.values())} jobs of {name} ({summary})", yes)
     gone, others = 0, wanted
     if set(WAITING) <= set(wanted):

@@ -63,6 +63,16 @@ def crashing(flow: Flow, path: Path) -> None:
     flow.options(max_attempts=2).step(print_ticket, path)
 
 
+@app.job
+def crashing_in_body(flow: Flow, path: Path) -> None:
+    flow.undo(note, path, "refunded")
+    flow.step(note, path, "charged")
+    flow.sleep(ms=1)
+    if "mended" not in path.read_text():
+        os._exit(9)
+    flow.step(note, path, "shipped")
+
+
 both_running = asyncio.Barrier(2)
 
 

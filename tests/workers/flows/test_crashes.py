@@ -325,6 +325,26 @@ async def test_undos_continue_after_a_crash(shop: Shop) -> None:
 
 
 @in_loop
+async def test_a_function_that_loses_its_last_worker_can_be_undone(shop: Shop) -> None:
+    world = World(shop)
+
+    async def trip(flow: Any) -> None:
+        for name in "abc":
+            flow.undo(shop.note, f"undo {name}")
+            await do(flow.step(shop.note, name))
+
+    world.crash_before(b"/note#2")
+    job_id = await world.start(trip, attempts_max=1)
+    async with world.working():
+        ending = await world.store.wait(job_id)
+        assert (ending.state, shop.effects) == (State.DEAD, ["a", "b"])
+        assert f"coord job retry --undo {job_id}" in ending.log
+        await world.store.replay(job_id, undo=True)
+        assert (await world.store.wait(job_id)).state is State.CANCELLED
+    assert shop.effects == ["a", "b", "undo b", "undo a"]
+
+
+@in_loop
 async def test_the_journal_of_a_job_that_an_older_program_has_ended_is_deleted(shop: Shop) -> None:
     world = World(shop)
     ended, waiting = await world.start(nap), await world.start(nap, name="other")

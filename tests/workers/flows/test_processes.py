@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local import in_loop
-from coord.workers import JobStore, working
+from coord.workers import JobStore, State, working
 from coord.workers.jobs.job import Job
 from tests.workers.flows.durable_app import AT_ONCE
 
@@ -45,6 +45,22 @@ async def test_a_step_that_kills_its_process_uses_up_its_own_attempts(
     assert ending.cause.startswith("step print_ticket#1 at durable_app.py:")
     assert "failed after 2 attempts: ChildProcessError" in ending.cause
     assert effects.read_text().split() == ["printed", "printed", "refunded"]
+
+
+@in_loop
+async def test_a_body_that_kills_its_process_says_how_to_run_its_undos(
+    app: str, store: JobStore, tmp_path: Path
+) -> None:
+    effects = tmp_path / "effects"
+    job = Job("crashing_in_body", {"path": str(effects)}, attempts_max=1)
+    job_id = await store.enqueue("default", job)
+    async with working(store.client, "tests.workers.flows.durable_app:app"):
+        assert f"coord job retry --undo {job_id}" in (await store.wait(job_id)).log
+        assert effects.read_text() == "charged\n"
+        effects.write_text("mended\n")
+        await store.replay(job_id, undo=True)
+        assert (await store.wait(job_id)).state is State.CANCELLED
+    assert effects.read_text().split() == ["mended", "refunded"]
 
 
 @in_loop

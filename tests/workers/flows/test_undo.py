@@ -159,8 +159,24 @@ def test_a_function_that_ends_at_its_total_limit_says_that_no_undo_ran(
 
     handle = trip(shop, act, total_limit_ms=1_500)
     kit.advance(seconds=2)
-    assert "undos that it has planned may not have run" in handle.wait().log
+    assert f"they have not run; `coord job retry --undo {handle.id}`" in handle.wait().log
     assert shop.effects == [STEPS[0]]
-    shop.app.jobs.replay(handle.id)
-    handle.cancel()
-    assert (handle.wait().state, shop.effects[-1]) == (State.CANCELLED, f"undo {STEPS[0]}")
+    shop.app.jobs.replay(handle.id, undo=True)
+    assert (handle.wait().state, shop.effects) == (State.CANCELLED, undone(1))
+
+
+@pytest.mark.parametrize("plans", [True, False])
+@pytest.mark.parametrize("total_limit_ms", [0, 500])
+def test_a_failed_function_warns_only_of_undos_that_have_not_run(
+    shop: Shop, kit: Kit, plans: bool, total_limit_ms: int
+) -> None:
+    async def fails(flow: Any) -> None:
+        if plans:
+            flow.undo(shop.note, "undone")
+        raise ConnectionError
+
+    handle = shop.durable(fails, attempts_max=2, total_limit_ms=total_limit_ms).enqueue()
+    kit.advance(seconds=2)
+    assert handle.wait().state is State.DEAD
+    assert shop.effects == ["undone"] * (plans and not total_limit_ms)
+    assert ("undos" in handle.wait().log) == (plans and not shop.effects)

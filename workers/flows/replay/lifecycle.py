@@ -258,10 +258,13 @@ class Replay:
     def leave(self, outcome: BaseException | None) -> Leave:
         """Return the last message of a run with this outcome; all later calls raise Suspended."""
         self.run.halt = self.run.halt or outcome or Suspended()
+        records, pending = self.run.journal.records.values(), None
+        if self.run.phase is not Phase.LOADING:
+            pending = any(each.is_pending_undo for each in records)
         if isinstance(outcome, Snooze):
-            return Leave(self.run.wake_on)
+            return Leave(self.run.wake_on, has_pending_undos=pending)
         cancelled = (
             self.run.journal.records[UNDOING].error if self.compensation.ends_cancelled else None
         )
         is_ending = outcome is None or cancelled is not None
-        return Leave(None, cancelled, self.run.journal.lines() if is_ending else ())
+        return Leave(None, cancelled, self.run.journal.lines() if is_ending else (), pending)

@@ -1,14 +1,16 @@
 """A person finds out why a durable function is stuck, and lets it go on."""
 
+import asyncio
 import base64
 import json
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from coord.workers import App, Encryption, Flow, Kit, State, Unique
-from coord.workers.overview.flow_findings import flow_findings
+from coord.workers import App, Encryption, Flow, JobStore, Kit, State, Unique
+from coord.workers.overview.flow_findings import find_flow_findings, flow_findings
 
 
 class Shop:
@@ -29,7 +31,13 @@ class Shop:
             flow.step(charge)
             return flow.step(ship) if flow.wait("packed", bool) else "refunded"
 
-        self.fulfil = fulfil
+        @self.app.job(total_limit=timedelta(hours=1))
+        def rent(flow: Flow, is_paid: bool) -> None:
+            if is_paid:
+                flow.undo(self.effects.append, "refund")
+            flow.wait("returned")
+
+        self.fulfil, self.rent = fulfil, rent
 
 
 @pytest.fixture
@@ -72,6 +80,42 @@ def test_show_names_the_commands_that_help(shop: Shop, kit: Kit, coord_command: 
     assert (handle.result(), shop.effects) == ("DHL 5", ["charge"])
     rows = json.loads(coord_command("job", "show", job, "-w", "json").stdout)["journal"]["rows"]
     assert {(row["name"], row["by"]) for row in rows} >= {("answer ship#1", "bob")}
+
+
+def test_skipped_undos_are_named_until_they_have_run(
+    shop: Shop, kit: Kit, coord_command: Any
+) -> None:
+    paid, free, finished = (shop.rent.enqueue(is_paid) for is_paid in (True, False, True))
+    finished.signal("returned")
+    kit.run()
+    warning = f"warning: this skips the planned undos of {paid.id}. "
+    assert warning in coord_command("queue", "purge", "default").stderr
+    assert "undos" not in coord_command("queue", "purge", "default", "--state=dead").stderr
+    assert "cancel it to run its undos" in coord_command("job", "retry", "--undo", paid.id).stderr
+
+    kit.advance(hours=2)
+    assert warning in coord_command("queue", "purge", "default", "--state=dead").stderr
+    assert warning in coord_command("job", "delete", paid.id, free.id).stderr
+    advice = f"`coord job retry --undo {paid.id}` runs them"
+    assert f"has not run 1 of its undos; {advice}" in coord_command("job", "show", paid.id).stdout
+    (finding,) = asyncio.run(find_flow_findings(JobStore(coord_command.cluster.client())))
+    assert (finding.about, finding.text) == (
+        f"job {paid.id}",
+        "rent is dead, and has not run 1 of its undos",
+    )
+
+    assert coord_command("job", "retry", "--undo", paid.id).exit_code == 0
+    assert (paid.wait().state, shop.effects) == (State.CANCELLED, ["refund"])
+    assert "undos" not in coord_command("queue", "purge", "default", "--state=dead").stderr
+
+
+def test_a_purge_without_a_question_warns_of_undos_too(
+    shop: Shop, kit: Kit, coord_command: Any
+) -> None:
+    handle = shop.rent.enqueue(True)
+    kit.run()
+    assert handle.id in coord_command("queue", "purge", "default", "--yes").stderr
+    assert ("they have not run" in handle.wait().log, shop.effects) == (True, [])
 
 
 def test_redo_asks_first(shop: Shop, kit: Kit, coord_command: Any) -> None:
