@@ -53,6 +53,10 @@ class Copied:
     moved: int = 0
     """Left out, because they are jobs that the cluster has in another state."""
     deleted: int = 0
+    jobs: int = 0
+    """Among those written: jobs that had not ended, and will run."""
+    leased: int = 0
+    """Among those written: other keys with a lease, such as locks."""
 
 
 def copy_prefix(
@@ -288,7 +292,17 @@ def _write(client: Client, some: _Saved, copied: Copied, *, replaces: bool, dry_
                 raise
             copied.expired += expired
         else:
-            written = sum(isinstance(reply, TxnReply) and reply.succeeded for reply in replies)
-            copied.written += written
-            copied.existing += len(some) - written
+            for (key, kv), reply in zip(some.items(), replies, strict=True):
+                if isinstance(reply, TxnReply) and reply.succeeded:
+                    _count_written(copied, key, kv)
+                else:
+                    copied.existing += 1
             return
+
+
+def _count_written(copied: Copied, key: bytes, kv: KeyValue) -> None:
+    copied.written += 1
+    if job := JOB_KEY.fullmatch(key):
+        copied.jobs += not key.startswith((b"done/", b"dead/"), len(job["queue"]))
+    elif kv.lease and key == kv.key:
+        copied.leased += 1

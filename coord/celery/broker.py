@@ -217,6 +217,25 @@ class Broker:
         large = await self._purge_large(queue)
         return large + (await self._client.delete(self._keys.ready(queue), prefix=True)).deleted
 
+    async def delayed(self, queue: str) -> list[bytes]:
+        """Return the keys of the messages of a queue that are not yet due."""
+        found = await list_keys(self._client, self._keys.delayed)
+        return [key for key in found if self._keys.delayed_queue(key) == queue]
+
+    async def purge_delayed(self, queue: str) -> int:
+        """Delete the messages of a queue that are not yet due; return how many."""
+        keys, deleted = await self.delayed(queue), 0
+        for first in range(0, len(keys), PURGE_KEYS):
+            found = await read_keys(self._client, keys[first : first + PURGE_KEYS])
+            deletes = [
+                self._large.delete_with(kv.key, decode_message(kv.value).large_body)
+                for kv in filter(None, found)
+            ]
+            for each in (await self._client.txn(success=deletes)).replies:
+                deleted += each.deleted if isinstance(each, DeleteReply) else 0
+                deleted += isinstance(each, TxnReply) and each.succeeded
+        return deleted
+
     async def _purge_large(self, queue: str) -> int:
         """Delete the large messages of a queue that can be delivered; return how many."""
         if not await self._large.exist(self._keys.owner(queue)):

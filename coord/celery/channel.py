@@ -1,5 +1,6 @@
 """Kombu's channel. Its exchanges, queues and messages are in the cluster."""
 
+import logging
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -27,6 +28,8 @@ EXPIRED_KEPT_MS = 86_400_000
 """How long an expired task is kept, so that a worker can store its expiry as the result."""
 AT_ONCE_MS = 1000
 """Stands for a time to live of 0, with which only a consumer that is waiting gets a message."""
+
+log = logging.getLogger("coord.celery")
 
 
 class Channel(virtual.Channel):  # type: ignore[misc]
@@ -142,7 +145,18 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return size
 
     def _purge(self, queue: str) -> int:
-        purged: int = self._cluster.run(self._broker.purge(queue))
+        run, scheduled = self._cluster.run, 0
+        choice = self.connection.client.transport_options.get("purge_scheduled")
+        if choice:  # first, because they become ready meanwhile
+            scheduled = run(self._broker.purge_delayed(queue))
+        elif choice is None and (kept := len(run(self._broker.delayed(queue)))):
+            log.warning(
+                "%d scheduled messages of queue %r are not purged, and will be delivered. The "
+                "transport option purge_scheduled=True deletes them too.",
+                kept,
+                queue,
+            )
+        purged: int = scheduled + run(self._broker.purge(queue))
         return purged
 
     # --- messages ---------------------------------------------------------------------------

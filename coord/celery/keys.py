@@ -103,6 +103,10 @@ class Keys:
         # One byte precedes the queue. The rest of a longer rank is moved as a part of the ID.
         return self.delayed + due + rank[:1] + quoted(queue) + b"/" + rank[1:]
 
+    def delayed_queue(self, key: bytes) -> str:
+        """Return the queue of a message that is to be delivered later."""
+        return unquoted(key[len(self.delayed) + TIME_DIGITS + 1 :].partition(b"/")[0])
+
     @property
     def mover(self) -> bytes:
         """The election of the connection that moves due messages; named by the same recipe."""

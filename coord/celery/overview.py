@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from coord.celery.keys import TIME_DIGITS, Keys, priority_of, space_prefix, unquoted
+from coord.celery.keys import Keys, priority_of, space_prefix, unquoted
 from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.celery.stored_message import decode_message
 from coord.client import ops
@@ -93,7 +93,7 @@ async def celery_queues(client: KeyStore, space: str = "") -> list[QueueView]:
     keys = Keys(space_prefix(space))
     declared = await list_keys(client, keys.all_declared)
     held = Counter(_held_queue(keys, key) for key in await _held(client, keys))
-    later = Counter(_later_queue(keys, key) for key in await _later(client, keys))
+    later = Counter(keys.delayed_queue(key) for key in await _later(client, keys))
     names = {unquoted(key[len(keys.all_declared) :]) for key in declared}
     views = []
     for name in sorted(names | held.keys() | later.keys()):
@@ -113,7 +113,7 @@ async def celery_tasks(
     """Return up to `limit` tasks of a queue that have not ended: held, ready, then later."""
     keys = Keys(space_prefix(space))
     held = [key for key in await _held(client, keys) if _held_queue(keys, key) == queue]
-    later = [key for key in await _later(client, keys) if _later_queue(keys, key) == queue]
+    later = [key for key in await _later(client, keys) if keys.delayed_queue(key) == queue]
     found = [
         *_tasks(await read_keys(client, held[:limit]), queue, Where.HELD),
         *_tasks(await read_prefix(client, keys.ready(queue), limit), queue, Where.READY),
@@ -132,10 +132,6 @@ async def _later(client: KeyStore, keys: Keys) -> list[bytes]:
 
 def _held_queue(keys: Keys, key: bytes) -> str:
     return unquoted(key[len(keys.all_unacked) :].split(b"/")[1])
-
-
-def _later_queue(keys: Keys, key: bytes) -> str:
-    return unquoted(key[len(keys.delayed) + TIME_DIGITS + 1 :].partition(b"/")[0])
 
 
 def _tasks(kvs: Sequence[KeyValue | None], queue: str, where: Where) -> list[TaskView]:

@@ -43,6 +43,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     * `outage_seconds` (no limit): how long a worker's task waits for a cluster that is away.
     * `lowest_priority_first`: deliver priority 0 before 9, as Redis does. By default 9 comes first,
       as with AMQP, unless `priority_steps` is set, an option for Redis.
+    * `purge_scheduled`: whether a purge also deletes the messages that are not yet due. If it is
+      not set, they stay, with a warning.
     * `deadletter_queue`: gets the messages for which a direct or topic exchange has no queue,
       except transient ones of a topic.
     """

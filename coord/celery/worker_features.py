@@ -5,6 +5,8 @@
 * `celery inspect scheduled` lists the tasks that wait in the memory of a worker. With coord,
   delayed tasks wait in the cluster. The one worker that moves them to their queues adds them to its
   list.
+
+A worker also says at its start which tasks it would lose if it died.
 """
 
 import logging
@@ -28,9 +30,11 @@ STEPS = (
 CONTROL = "celery.worker.control"
 LISTED_MAX = 1000
 """How many delayed tasks `celery inspect scheduled` lists at most; the next ones due."""
+NAMED_MAX = 5
 PRIORITY = 6  # what Celery shows for tasks in a worker's memory
 
 log = logging.getLogger("coord.celery")
+acks_log = logging.getLogger("coord.celery.acks")  # its own, so that it can be turned off
 
 
 def enable_worker_features() -> None:
@@ -39,11 +43,27 @@ def enable_worker_features() -> None:
         if module in sys.modules:
             getattr(sys.modules[module], step).compatible_transports.add(DRIVER)
     if control := sys.modules.get(CONTROL):
+        sys.modules["celery.signals"].worker_ready.connect(_warn_of_early_acks)
         original = control.Panel.data.get("scheduled")
         if original is not None and not isinstance(original, _Scheduled):
             command = _Scheduled(original)
             for name in ("scheduled", "dump_schedule"):
                 control.Panel.data[name] = command
+
+
+def _warn_of_early_acks(sender: Any, **_: Any) -> None:
+    tasks = sender.app.tasks.items()
+    names = sorted(
+        name for name, task in tasks if not (task.acks_late or name.startswith("celery."))
+    )
+    if names and sender.connection.transport.driver_type == DRIVER:
+        more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+        acks_log.warning(
+            "without acks_late, these tasks are lost if the worker dies while they run: %s%s. "
+            "Set acks_late=True on those that may run twice.",
+            ", ".join(names[:NAMED_MAX]),
+            more,
+        )
 
 
 class _Scheduled:

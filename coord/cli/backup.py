@@ -297,6 +297,12 @@ def copy(
     if not copied.written and until is None and revision is None:
         text += "; this is the end of the backup, so choose a point before the loss with --until"
     _print({"revision": point.store.revision, **attrs.asdict(copied)}, text, form)
+    if copied.jobs:
+        effect = "they run, also those that have ended since that point and left no result"
+        click.echo(f"note: {copied.jobs} of these keys are unfinished jobs; {effect}", err=True)
+    if copied.leased:
+        effect = "a lock among them that was released since is held again until its session ends"
+        click.echo(f"note: {copied.leased} of these keys have a lease; {effect}", err=True)
 
 
 @backup.command(name="release")

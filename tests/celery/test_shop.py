@@ -18,7 +18,7 @@ PATIENCE_S = 60
 Start = Callable[..., "Popen[bytes]"]
 
 
-def test_the_application_runs_unchanged(shop: Any, start: Start) -> None:
+def test_the_application_runs_unchanged(shop: Any, start: Start, tmp_path: Path) -> None:
     start("worker", "-c", "2", "-l", "INFO", until="ready.")
 
     environ: dict[str, Any] = {}
@@ -35,6 +35,8 @@ def test_the_application_runs_unchanged(shop: Any, start: Start) -> None:
     ((waiting,),) = inspect.scheduled().values()
     assert waiting["request"]["id"] == later.id
     assert inspect.stats()
+    log = (tmp_path / "celery-0.log").read_text()
+    assert log.count("while they run: shop.charge, shop.count_stock, shop.price, shop.total.") == 1
     # No worker has the delayed task in its memory.
     assert inspect.reserved() == {name: [] for name in inspect.ping()}
 

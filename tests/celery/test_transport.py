@@ -249,3 +249,20 @@ def test_sending_to_a_cluster_that_does_not_answer_is_tried_once(
     with pytest.raises(OperationalError, match="no node answers"):
         send(connection, "task", retry=True, retry_policy={"max_retries": 3, "interval_start": 0})
     assert len(tries) == 1
+
+
+@pytest.mark.parametrize("choice", [None, False, True])
+def test_a_purge_deletes_scheduled_messages_or_says_that_they_stay(
+    space_url: str, caplog: pytest.LogCaptureFixture, choice: bool | None
+) -> None:
+    later = {"eta": "2999-01-01T00:00:00+00:00"}
+    with kombu.Connection(space_url, transport_options={"purge_scheduled": choice}) as connection:
+        publish = connection.Producer().publish
+        publish("now", routing_key="mail")
+        for body, queue in (("small", "mail"), ("x" * 1_500_000, "mail"), ("small", "other")):
+            publish(body, routing_key=queue, headers=later)
+        assert connection.default_channel.queue_purge("mail") == (3 if choice else 1)
+        cluster, prefix = connection.transport.cluster, connection.transport.address.prefix
+        keys = cluster.run(cluster.client.get(prefix, prefix=True, keys_only=True)).kvs
+    assert len(keys) == (1 if choice else 3 + 3)  # the large body has three parts
+    assert ("2 scheduled messages of queue 'mail' are not" in caplog.text) == (choice is None)

@@ -479,6 +479,24 @@ def test_copy_brings_back_what_is_missing(cluster, archive):
     assert "no key with this prefix" in cluster.command(*copy, "--prefix=kye/").stderr
 
 
+def test_a_copy_says_how_many_jobs_and_locks_it_revives(cluster, archive):
+    queue = b"coord/queue/mail/"
+    cluster.write(
+        op.LeaseGrant(60_000, 1),
+        op.Put(b"coord/lock/1", lease=1),
+        op.Put(queue + b"done/" + b"0" * 21, lease=1),
+        *(op.Put(queue + b"ready/" + digit * 21) for digit in (b"1", b"2")),
+    )
+    copy = ("backup", "copy", archive.place, "--until", time_text(cluster.unix_ms), "--no-hold")
+    cluster.write(op.DeleteRange(b"coord/", b"coord0"))
+    assert cluster.command("backup", "follow", archive.place, "--once").exit_code == 0
+    for options in (["--dry-run"], []):
+        notes = cluster.command(*copy, "--prefix=coord/", *options).stderr
+        assert "2 of these keys are unfinished jobs" in notes
+        assert "1 of these keys have a lease" in notes
+    assert "note" not in cluster.command(*copy, "--prefix=coord/").stderr
+
+
 def test_a_copy_into_another_cluster_is_confirmed_and_uses_no_lease(cluster, archive, monkeypatch):
     cluster.write(op.LeaseGrant(60_000, 1), op.Put(b"key/leased", lease=1))
     cluster.follower(archive).step()

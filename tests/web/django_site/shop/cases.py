@@ -340,6 +340,16 @@ class Settings(SimpleTestCase):
         with self.modify_settings(INSTALLED_APPS={"remove": "coord.django"}):
             assert found() == ["coord.E001"]
 
+    def test_the_checks_of_a_deployment_name_the_mode_that_can_lose_a_task(self):
+        def is_named(deploy):
+            found = checks.run_checks(include_deployment_checks=deploy)
+            return "coord.W003" in [each.id for each in found]
+
+        with with_options(enqueue="on_commit"):
+            assert (is_named(False), is_named(True)) == (False, True)
+        with with_options(enqueue="outbox"):
+            assert not is_named(True)
+
     def test_the_checks_name_the_line_that_sqlite_needs_beside_the_relay(self):
         own = {"NAME": "site.db", "OPTIONS": {}}
         with (
