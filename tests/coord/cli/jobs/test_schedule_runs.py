@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from coord.workers.schedules import manual_runs
+from coord.workers.schedules.repairs import Repairs
 from tests.coord.cli.jobs.test_schedule import Schedules
 
 WEEK = ("backfill", "n", "--from", "2025-12-20", "--to", "2025-12-26")
@@ -67,7 +68,7 @@ def test_a_backfill_of_holes_names_what_it_leaves_out(schedule: Schedules) -> No
     ("options", "removed"), [(("--nothing-removed",), ()), (("--removed", "load"), ("load",))]
 )
 def test_a_repair_is_told_what_was_removed(schedule, monkeypatch, command, options, removed):
-    monkeypatch.setattr(manual_runs, "Repairs", spy := Mock(wraps=manual_runs.Repairs))
+    monkeypatch.setattr(manual_runs, "Repairs", spy := Mock(wraps=Repairs))
     assert schedule(*command, "--nothing-removed", "--removed", "load").exit_code == 2
     assert schedule(*command, *options).exit_code == 0
     assert spy.call_args.args[-1].removed == removed
