@@ -30,6 +30,7 @@ from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs import transitions
 from coord.workers.jobs.durable import RECORDS, FlowKeys, Mark, marked
+from coord.workers.jobs.features import announcing
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.logs import LogPiece, encode_piece, follow_log
@@ -100,6 +101,7 @@ class World:
         entry = WorkerEntry(self.name(queue), "host", 1, "0", (), 1)
         lease = self.root.grant(600_000).lease
         self.root.put(AT.workers + entry.name.encode(), msgspec.json.encode(entry), lease=lease)
+        self.root.txn(success=announcing(AT, entry.name, lease))  # or it passes for an old one
         return entry.name
 
     @contextmanager
