@@ -195,11 +195,19 @@ async def _start(
     store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
 ) -> None:
     selection = {key: options[key] for key in ("first", "last", "failed", "missing", "again")}
-    selection["params"] = parse_params(options["params"], (await store.find(name)).schedule.params)
+    schedule = (await store.find(name)).schedule
+    selection["params"] = parse_params(options["params"], schedule.params)
     selection["removed"] = removed_stages(options)
     dues = await store.plan_backfill(name, **selection)
     if options["failed"] or options["missing"]:
         _print_left_out(await store.intervals(name, options["first"], options["last"]), dues)
+    if options["failed"] and dues and schedule.pipeline is not None:
+        which = "" if options["again"] else " without recorded steps"
+        click.echo(
+            f"note: a failed run{which} starts anew, and repeats its jobs that have succeeded; "
+            "`coord pipeline retry ID` runs only the others",
+            err=True,
+        )
     if options["dry_run"]:
         _print_dues(form, name, dues, is_dry=True)
         return

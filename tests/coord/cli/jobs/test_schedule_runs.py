@@ -1,5 +1,6 @@
 """`coord schedule run`, `runs` and `backfill`."""
 
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -61,6 +62,19 @@ def test_a_backfill_of_holes_names_what_it_leaves_out(schedule: Schedules) -> No
     said = schedule(*WEEK, "--missing", "--dry-run")
     assert said.stdout.startswith("n: 6 runs would start")
     assert said.stderr == "left out as waiting: 2025-12-21 00:30 CET\n"
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_a_backfill_of_failed_pipelines_says_that_good_jobs_run_again(
+    schedule: Schedules, tmp_path: Path, is_pipeline: bool
+) -> None:
+    if is_pipeline:
+        (file := tmp_path / "n.yaml").write_text("name: n\nstages: [{name: a, jobs: [{name: f}]}]")
+        schedule.json("set", "n", "--pipeline", str(file))
+    said = schedule(*WEEK, "--failed", "--missing", "--dry-run")
+    assert said.exit_code == 0
+    assert ("repeats its jobs that have succeeded" in said.stderr) is is_pipeline
+    assert "repeats" not in schedule(*WEEK, "--failed", "--dry-run").stderr  # none has failed
 
 
 @pytest.mark.parametrize("command", [("run", "n", "--due", "2025-12-20"), WEEK])
