@@ -121,6 +121,11 @@ class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         """A hash of these functions and their parameters."""
         return hashlib.sha256(encode_functions(self)).hexdigest()[:_HASH_CHARS]
 
+    def has_durable(self, among: Collection[str] | None = None) -> bool:
+        """Tell whether one of these functions, or of those with some names, is durable."""
+        names = self.functions.keys() if among is None else self.functions.keys() & among
+        return any(self.functions[name].version for name in names)
+
     def can_run(self, wanted: Wanted) -> bool:
         """Tell whether such jobs can be run, judging by names."""
         return not self.fault(wanted.name, wanted.args, wanted.refused)

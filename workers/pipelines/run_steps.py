@@ -10,6 +10,8 @@ import msgspec
 
 from coord.errors import Refused
 from coord.protocol.requests import TxnOp
+from coord.recipes.mirror import read_all
+from coord.workers.jobs.functions import decode_functions, last_functions_key
 from coord.workers.jobs.intervals import Fired, read_fired
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
@@ -52,7 +54,7 @@ async def remembering_steps(site: Site, pipeline: str, run: Run) -> list[TxnOp]:
 
 
 async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
-    """Refuse to retry a pipeline if a later run of its due time has recorded steps."""
+    """Refuse to retry a pipeline if a later run of its due time has recorded steps, or may yet."""
     if run.info is None or not run.schedule:
         return
     later = [
@@ -68,6 +70,19 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
                 "the steps that durable functions have recorded there. If that is safe, ask for it "
                 f"with --stage {next(iter(run.causes or run.stages))} --again (again=True)"
             )
+    live = await read_keys(site.client, [PipelineKeys(site.places).run(it.job_id) for it in later])
+    running = [each.job_id for each, kv in zip(later, live, strict=True) if kv]
+    if running and await _is_any_durable(site):
+        raise Refused(
+            f"{run.info} has another run, {running[0]}, which has not ended, and both might run "
+            "the same steps of durable functions. Wait for its end, or cancel it"
+        )
+
+
+async def _is_any_durable(site: Site) -> bool:
+    records, _ = await read_all(site.client, last_functions_key(site.places), prefix=True)
+    releases = (decode_functions(kv.value) for kv in records.values())
+    return any(each is None or each.has_durable() for each in releases)
 
 
 async def _has_steps(site: Site, pipeline: str, run: Run) -> bool:

@@ -330,6 +330,11 @@ def unchanged(places: ScheduleKeys, known: ScheduleSnapshot) -> Iterable[Compare
     )
 
 
+def no_new_backfill(places: ScheduleKeys, known: ScheduleSnapshot) -> Compare:
+    """Return the condition for a rerun: a newer backfill might run the same interval."""
+    return ops.modified(places.backfill(known.schedule.name), "<", known.backfill_revision + 1)
+
+
 def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap: bool) -> Job:
     """Return the job to enqueue for a due time."""
     schedule = known.schedule

@@ -44,7 +44,14 @@ from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.store import PipelineStore, stage_names
 from coord.workers.schedules.edits import EditContext, read_history
-from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
+from coord.workers.schedules.firing import (
+    ScheduleSnapshot,
+    active_job,
+    no_new_backfill,
+    read_schedule,
+    run_now,
+    unchanged,
+)
 from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
 from coord.workers.schedules.owed import requested
 from coord.workers.schedules.repairs import Repairs, Rerun, continuing
@@ -163,8 +170,9 @@ async def run(
         retry = await continuing(site, schedule, fire) if fire.continues else None
         move = run_now(desk.places, known, now, overlap=overlap, fire=fire, retry=retry)
         previous = ops.get(prefix, prefix=True, limit=1)
+        guards = [*move.compare, *([no_new_backfill(desk.places, known)] if due else ())]
         try:
-            reply = await desk.client.txn(move.compare, move.ops, [previous])
+            reply = await desk.client.txn(guards, move.ops, [previous])
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED or retry is not None:
                 raise
@@ -368,9 +376,23 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
             await site_of(desk).features.require(Feature.REPAIRS, what)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
+        if not request.again and any(times.values()):
+            latest = await known_schedule(desk, name)
+            if await _was_run_since(desk, known, times):
+                continue
+            guards += unchanged(desk.places, latest)
         if (await desk.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
             return list(times)
     raise Contended
+
+
+async def _was_run_since(
+    desk: EditContext, known: ScheduleSnapshot, times: Collection[int]
+) -> bool:
+    """Tell whether one of some due times has got a run since the schedule was read."""
+    assert known.state is not None
+    later = await read_firings(desk.client, desk.places, known.schedule.name, known.state.firings)
+    return any(each.firing.due_unix_ms in times for each in later)
 
 
 def _new_backfill(

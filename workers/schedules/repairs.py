@@ -216,12 +216,8 @@ class Repairs:
     async def _knows_durable(self, among: set[str] | None = None) -> bool:
         if self._catalog is None:
             self._catalog = await read_catalog(self._site.client, self._site.places)
-        return self._catalog.is_hidden or any(
-            known.version
-            for release in self._catalog.published
-            for name, known in release.functions.items()
-            if among is None or name in among
-        )
+        releases = self._catalog.published
+        return self._catalog.is_hidden or any(each.has_durable(among) for each in releases)
 
 
 async def continuing(site: Site, schedule: Schedule, record: Interval) -> PreparedRetry:

@@ -26,7 +26,13 @@ from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.intervals import Cause, Interval, StartedId, started_id
 from coord.workers.jobs.receipts import Receipts, created_id
 from coord.workers.jobs.site import Site
-from coord.workers.schedules.firing import ScheduleSnapshot, read_schedule, run_now, unchanged
+from coord.workers.schedules.firing import (
+    ScheduleSnapshot,
+    no_new_backfill,
+    read_schedule,
+    run_now,
+    unchanged,
+)
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure
@@ -68,7 +74,8 @@ async def request_run(
         ops.put(key, msgspec.json.encode(value), lease=await site.leases.lease_for(KEPT_MS)),
         ops.put(at.state(name), known.state_value or encode_state(known.state)),
     ]
-    if not (sent := await client.txn(unchanged(at, known), steps)).succeeded:
+    guards = [*unchanged(at, known), no_new_backfill(at, known)]
+    if not (sent := await client.txn(guards, steps)).succeeded:
         return None
     try:
         is_answered = await _await_deletion(client, key, sent.revision)
@@ -130,6 +137,7 @@ async def _start(term: Tenure, site: Site, name: str, kv: KeyValue) -> None:
     interval = msgspec.structs.replace(request.interval, cause=Cause.RUN, continues="")
     move = run_now(at, known, site.timer.now_unix_ms(), overlap=request.overlap, fire=interval)
     proof = [ops.modified(key, "==", kv.mod_revision) for key in (kv.key, at.state(name))]
+    proof.append(ops.modified(at.backfill(name), "<", kv.mod_revision))
     scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
     await Receipts(site, scope, prefix).once(
         at.firings(name), lambda client: client.txn([term.guard(), *proof, *move.compare], move.ops)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
+from itertools import permutations
 from typing import Any
 
 import pytest
@@ -20,6 +21,8 @@ from coord.workers import (
     listed,
 )
 from coord.workers.errors import NotEnded
+from coord.workers.schedules.repairs import Repairs
+from coord.workers.schedules.store import ScheduleStore
 
 app = App()
 effects: list[str] = []
@@ -381,6 +384,48 @@ def test_a_failed_run_is_not_retried_after_another_has_charged_its_day(kit: Kit)
     app.pipelines.retry(failed, "load", again=True)
     kit.run()
     assert effects == ["load 1", "charge 1"] * 2
+
+
+def test_a_failed_run_is_not_retried_beside_another_that_has_yet_to_charge(kit: Kit) -> None:
+    load_then_bill()
+    broken.add(1)
+    kit.advance(hours=2)
+    broken.clear()
+    (failed,) = app.schedules.runs("s")
+    run_due()
+    with pytest.raises(Refused, match=r"has another run.*has not ended"):
+        app.pipelines.retry(failed.id, overlap=True)
+    kit.run()
+    assert effects == ["load 1", "charge 1"]
+
+
+def _run_of_day(schedules: Any) -> Any:
+    return schedules.run("s", due="2025-12-30")
+
+
+def _backfill_of_day(schedules: Any) -> Any:
+    return schedules.start_backfill("s", "2025-12-30", "2025-12-30")
+
+
+@pytest.mark.parametrize(("slow", "quick"), [*permutations((_run_of_day, _backfill_of_day))])
+def test_a_run_and_a_backfill_that_are_asked_for_at_once_charge_once(
+    kit: Kit, monkeypatch: pytest.MonkeyPatch, slow: Repair, quick: Callable[..., Any]
+) -> None:
+    declare(overlap="allow")
+    kit.run()
+    check = Repairs.next_run
+
+    async def overtaken(self: Repairs, *args: Any) -> Any:
+        found = await check(self, *args)
+        monkeypatch.undo()
+        await quick(ScheduleStore(self._site.client, self._site.places, self._site.timer))
+        return found
+
+    monkeypatch.setattr(Repairs, "next_run", overtaken)
+    with pytest.raises(Refused, match="repeat steps"):
+        slow(app.schedules)
+    kit.run()
+    assert effects == ["charge 30", "load 30"]
 
 
 def test_a_backfill_leaves_out_a_day_that_a_retry_has_charged_meanwhile(kit: Kit) -> None:
