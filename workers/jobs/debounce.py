@@ -4,15 +4,23 @@ A call that finds the job running takes the key from it, and enqueues another. A
 are under a limit of one at a time, so that the next run begins after the end of this one.
 """
 
+from contextlib import suppress
+
 import msgspec
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.error_kinds import without_entry
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.limit_names import rule_names
+from coord.workers.jobs.limit_units import units_of
+from coord.workers.jobs.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     DueKind,
@@ -24,6 +32,12 @@ from coord.workers.jobs.transitions import (
     queue_limit,
     still_unlimited,
 )
+
+
+class _Costing(msgspec.Struct):
+    """The part of a stored rule that names the cost."""
+
+    cost: str = ""
 
 
 def is_debounced(job: Job) -> bool:
@@ -68,6 +82,24 @@ def can_join(queue: str, waiting: Job, job: Job) -> bool:
         return each.name, each.args.keys(), each.group, own_limits
 
     return indexed(waiting) == indexed(job)
+
+
+async def may_cost_more(site: Site, admitted: Job, job: Job) -> bool:
+    """Tell whether a job might need more units than an admitted one with its limits has got."""
+    limits = [each for each in admitted.limits if not each.startswith(BUILT_IN_LIMITS)]
+    names = (*job.args, *job.headers) if limits else ()
+    grown = {it for it in names if (units_of(job, it) or 1) > (units_of(admitted, it) or 1)}
+    if not grown:
+        return False
+    with if_permitted(), suppress(*UNREADABLE):
+        for limit in limits:
+            reads = [ops.get(site.places.rule(name)) for name in rule_names(limit)]
+            rules = map(only, (await site.client.txn(success=reads)).replies)
+            rule = next(filter(None, rules), None)
+            if rule and msgspec.json.decode(rule.value, type=_Costing).cost in grown:
+                return True
+        return False
+    return True
 
 
 def join(

@@ -35,7 +35,14 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.cancellation import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
-from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
+from coord.workers.jobs.debounce import (
+    can_join,
+    can_stand_for,
+    debounced,
+    is_debounced,
+    join,
+    may_cost_more,
+)
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
 from coord.workers.jobs.features import Feature
@@ -290,7 +297,8 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) 
         return await _take_key(site, new, taken, Move((), (ops.delete(taken.key),)))
     job = debounced(new.job, new.wait_max_ms, found.job)
     has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)
-    if not (has_same_id and can_join(new.queue, found.job, job)):
+    fits = has_same_id and can_join(new.queue, found.job, job)
+    if not fits or (found.state is State.READY and await may_cost_more(site, found.job, job)):
         job = msgspec.structs.replace(job, limits=new.job.limits)  # those that are checked
         return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())

@@ -1,8 +1,10 @@
 """Limits that count a cost of each job, such as tokens or memory."""
 
+import pytest
+
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
-from coord.workers import Job, JobId, Limit, LimitStore
+from coord.workers import Job, JobId, JobStore, Limit, LimitStore, WhenTaken
 from coord.workers.limits.chore import AdmissionChore
 
 
@@ -46,3 +48,25 @@ async def test_costs_take_tokens_of_a_rate() -> None:
             await settle(200)
             assert await world.items(world.q.ready) == [item]
             await _end_one(world)
+
+
+@pytest.mark.parametrize(("args", "fits"), [({"n": 9}, False), ({"n": 1}, True), ({"m": 9}, True)])
+@in_loop
+async def test_a_debounced_call_does_not_inherit_a_smaller_cost(args, fits) -> None:
+    world, (other,) = await _world(Limit(concurrency=10, cost="n"), 5)
+    store = JobStore(world.client, world.places, world.timer)
+
+    async def call(**changed: int) -> str:
+        job = Job("f", {"n": 2, "m": 1} | changed, limits=("gpu",), unique="key")
+        made = await store.enqueue("q", job, when_taken=WhenTaken.DEBOUNCE)
+        await settle(200)
+        return made.item
+
+    async with at_work(world, AdmissionChore):
+        first = await call()
+        assert await world.items(world.q.ready) == [other, first]
+        second = await call(**args)
+        assert await world.items(world.q.ready) == ([other, first] if fits else [other])
+        if not fits:
+            await _end_one(world)
+            assert await world.items(world.q.ready) == [second]
