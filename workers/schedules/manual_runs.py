@@ -382,8 +382,19 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
                 continue
             guards += unchanged(desk.places, latest)
         if (await desk.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
+            is_any_new = not all(each and each.continues for each in times.values())
+            if request.failed and is_any_new and known.schedule.pipeline is not None:
+                log.warning("schedule %s: %s", name, starting_anew(again=request.again))
             return list(times)
     raise Contended
+
+
+def starting_anew(*, again: bool) -> str:
+    """Return what somebody who backfills failed pipelines may not expect."""
+    return (
+        f"a failed run{'' if again else ' without recorded steps'} starts anew, and repeats its "
+        "jobs that have succeeded; `coord pipeline retry ID` runs only the others"
+    )
 
 
 async def _was_run_since(

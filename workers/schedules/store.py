@@ -583,7 +583,8 @@ class ScheduleStore:
             first: the first day or time, in the schedule's zone unless it has its own.
             last: the last one, which is included; None for now.
             failed: only due times whose last run has failed, was cancelled or has expired. Each
-                gets the parameters that were given for that run, and then `params`.
+                gets the parameters that were given for that run, and then `params`. A pipeline
+                without recorded steps starts anew with all its jobs, which is logged as a warning.
             missing: only those that never had a run; together with `failed`, both kinds.
             max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
                 allows overlap.

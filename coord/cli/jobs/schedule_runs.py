@@ -14,6 +14,7 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.run_info import due_text
 from coord.workers.schedules.intervals import IntervalRecord
+from coord.workers.schedules.manual_runs import starting_anew
 from coord.workers.schedules.schedule import BACKFILL_MAX
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.views.run_text import (
@@ -201,13 +202,9 @@ async def _start(
     dues = await store.plan_backfill(name, **selection)
     if options["failed"] or options["missing"]:
         _print_left_out(await store.intervals(name, options["first"], options["last"]), dues)
-    if options["failed"] and dues and schedule.pipeline is not None:
-        which = "" if options["again"] else " without recorded steps"
-        click.echo(
-            f"note: a failed run{which} starts anew, and repeats its jobs that have succeeded; "
-            "`coord pipeline retry ID` runs only the others",
-            err=True,
-        )
+    is_undecided = options["dry_run"] or len(dues) > ASK_FROM  # the start warns by itself
+    if is_undecided and options["failed"] and dues and schedule.pipeline is not None:
+        click.echo(f"note: {starting_anew(again=options['again'])}", err=True)
     if options["dry_run"]:
         _print_dues(form, name, dues, is_dry=True)
         return

@@ -399,6 +399,17 @@ def test_a_failed_run_is_not_retried_beside_another_that_has_yet_to_charge(kit: 
     assert effects == ["load 1", "charge 1"]
 
 
+@pytest.mark.parametrize("has_steps", [False, True])
+def test_a_backfill_warns_if_good_jobs_run_again(
+    kit: Kit, caplog: pytest.LogCaptureFixture, has_steps: bool
+) -> None:
+    (declare if has_steps else load_then_bill)()
+    broken.add(1)
+    kit.advance(hours=2)
+    backfill()
+    assert ("repeats its jobs that have succeeded" in caplog.text) is not has_steps
+
+
 def _run_of_day(schedules: Any) -> Any:
     return schedules.run("s", due="2025-12-30")
 
