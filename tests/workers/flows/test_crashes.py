@@ -395,7 +395,7 @@ async def tasks_killed_at_random(seed: int) -> None:
     assert len({name for name, _ in shop.effects}) == 13, (seed, Counter(shop.effects))
 
 
-_MANY_SEEDS = [pytest.param(range(n, 1_000, 5), marks=pytest.mark.long) for n in range(5)]
+_MANY_SEEDS = [pytest.param(range(n, 1_000, 20), marks=pytest.mark.long) for n in range(20)]
 
 
 @pytest.mark.parametrize("seeds", [range(5), *_MANY_SEEDS])
