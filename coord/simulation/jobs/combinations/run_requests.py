@@ -6,6 +6,7 @@ from random import Random
 
 from attrs import frozen
 
+from coord.errors import Refused
 from coord.workers.errors import NoBackfill, StillFilling, UnknownSchedule
 from coord.workers.pipelines.keys import is_pipeline_id
 from coord.workers.pipelines.store import PipelineStore
@@ -52,4 +53,11 @@ class RunRequests:
             else:
                 for run in await self.schedules.runs(SCHEDULE):
                     if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
-                        await self.pipelines.retry(run.id, removed=())
+                        await self._retry(run.id)
+
+    async def _retry(self, pipeline: str) -> None:
+        try:
+            await self.pipelines.retry(pipeline, removed=())
+        except Refused as error:
+            if "another run" not in str(error):  # a backfill has replaced it
+                raise
