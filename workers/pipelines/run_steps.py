@@ -54,7 +54,10 @@ async def remembering_steps(site: Site, pipeline: str, run: Run) -> list[TxnOp]:
 
 
 async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
-    """Refuse to retry a pipeline if a later run of its due time has recorded steps, or may yet."""
+    """Refuse to retry a pipeline if a later run of its due time has recorded steps, or may yet.
+
+    One that has failed without any may yet: its due time stays a hole, and invites a repair.
+    """
     if run.info is None or not run.schedule:
         return
     later = [
@@ -70,13 +73,19 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
                 "the steps that durable functions have recorded there. If that is safe, ask for it "
                 f"with --stage {next(iter(run.causes or run.stages))} --again (again=True)"
             )
+    if not later or not await _is_any_durable(site):
+        return
     live = await read_keys(site.client, [PipelineKeys(site.places).run(it.job_id) for it in later])
-    running = [each.job_id for each, kv in zip(later, live, strict=True) if kv]
-    if running and await _is_any_durable(site):
+    if running := [each.job_id for each, kv in zip(later, live, strict=True) if kv]:
         raise Refused(
             f"{run.info} has another run, {running[0]}, which has not ended, and both might run "
             "the same steps of durable functions. Wait for its end, or cancel it"
         )
+    raise Refused(
+        f"{run.info} has had another run since, {later[-1].job_id}, which alone counts for that "
+        "due time, and both might run the same steps of durable functions. Retry that run, or "
+        f"use `coord schedule run {run.schedule} --due`"
+    )
 
 
 async def _is_any_durable(site: Site) -> bool:

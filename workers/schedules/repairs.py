@@ -6,8 +6,8 @@ other run with steps refuses the request. So does one that may have had some, or
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import accumulate, takewhile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate, chain, takewhile
 
 from attrs import field, frozen
 from msgspec.structs import replace
@@ -65,7 +65,7 @@ class Repairs:
         self,
         site: Site,
         known: ScheduleSnapshot,
-        firings: Iterable[Fired],
+        firings: Sequence[Fired],
         codecs: Codecs | None,
         request: Rerun,
     ) -> None:
@@ -76,6 +76,12 @@ class Repairs:
         self._request = request
         self._last = last_runs(firings)
         self._runs = list(self._last.values())
+        self._replaced: dict[int, list[Fired]] = {}
+        """For each due time, its runs before the last."""
+        for each in firings:
+            due = each.firing.due_unix_ms
+            if not each.firing.is_for_now and each.number != self._last[due].number:
+                self._replaced.setdefault(due, []).append(each)
         self._earliest = list(accumulate(map(_start, reversed(self._runs)), min))[::-1]
         """For each of `_runs`, the earliest start of its interval and of all later ones."""
         self._catalog: Catalog | None = None
@@ -109,9 +115,11 @@ class Repairs:
                 raise _might_repeat(last, _WITHOUT_RUN[last.state])
         elif await self._has_steps(last, own, last.state):
             record = await self._continued(last, record)
-        elif last.state in FAILED and not isinstance(last.id, JobId):
-            is_at_risk = cause is Cause.BACKFILL and await self._may_be_durable()
-            record = replace(record, replaces=str(last.id) if is_at_risk else "")
+        else:
+            await self._check_replaced(last)
+            if last.state in FAILED and not isinstance(last.id, JobId):
+                is_at_risk = cause is Cause.BACKFILL and await self._may_be_durable()
+                record = replace(record, replaces=str(last.id) if is_at_risk else "")
         if cause is Cause.RUN and self._is_backfilled(record) and await self._may_be_durable():
             raise _might_repeat(last, "The backfill of the schedule has yet to start it")
         return record
@@ -172,6 +180,14 @@ class Repairs:
             raise _repeats(last, way_out)
         return record
 
+    async def _check_replaced(self, last: IntervalRecord) -> None:
+        """Refuse if an earlier run of a due time has steps; a retry may have added them since."""
+        earlier = self._replaced.get(last.due_unix_ms, [])
+        runs = await read_runs(self._site, self._schedule, earlier)
+        for fired, run in zip(earlier, runs, strict=True):
+            if await self._has_steps(last, fired, run.state):
+                raise _repeats(last, f"They are those of its earlier run {run.id}")
+
     async def _has_steps(self, wanted: IntervalRecord, run: Fired, state: str) -> bool:
         """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
         found = (await self._notes()).get(run.number)
@@ -202,7 +218,8 @@ class Repairs:
 
     async def _notes(self) -> dict[int, bool]:
         if self._noted is None:
-            self._noted = await noted_steps(self._site, self._schedule.name, self._runs)
+            runs = [*self._runs, *chain.from_iterable(self._replaced.values())]
+            self._noted = await noted_steps(self._site, self._schedule.name, runs)
         return self._noted
 
     async def _may_be_durable(self) -> bool:

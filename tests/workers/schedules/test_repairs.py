@@ -466,3 +466,45 @@ def test_a_repair_can_say_that_a_clean_up_has_removed_nothing(kit: Kit, repair: 
     repair(removed=[])
     kit.run()
     assert effects == ["charge 1", "tidy 1", "load 1", "tidy 1"]
+
+
+# --- days with several runs -----------------------------------------------------------------------
+
+
+def fail_twice_before_the_charge(kit: Kit) -> list[str]:
+    load_then_bill()
+    broken.add(1)
+    kit.advance(hours=2)
+    run_due()
+    kit.run()
+    broken.clear()
+    return [each.id for each in app.schedules.runs("s")]
+
+
+def test_only_the_last_of_two_failed_runs_is_retried(kit: Kit) -> None:
+    older, newer = fail_twice_before_the_charge(kit)
+    with pytest.raises(Refused, match=rf"another run since, {newer}.*Retry that run"):
+        app.pipelines.retry(older)
+    app.pipelines.retry(newer)
+    kit.run()
+    assert effects == ["load 1", "charge 1"]
+    assert app.schedules.intervals("s", holes=True) == ()
+
+
+@every_way
+@pytest.mark.parametrize("is_old", [False, True])
+def test_the_steps_of_an_earlier_run_count_if_the_last_has_none(
+    kit: Kit, repair: Repair, is_old: bool
+) -> None:
+    older, _ = fail_twice_before_the_charge(kit)
+    app.pipelines.retry(older, "load", again=True)
+    kit.run()
+    if is_old:
+        forget_notes(kit)
+    with pytest.raises(Refused, match=rf"would repeat.*earlier run {older}.*--again"):
+        repair()
+    kit.run()
+    assert effects.count("charge 1") == 1
+    repair(again=True)
+    kit.run()
+    assert effects.count("charge 1") == 2
