@@ -11,11 +11,12 @@ import msgspec
 from coord.errors import Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.functions import decode_functions, last_functions_key
 from coord.workers.jobs.intervals import Fired, read_fired
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
-from coord.workers.jobs.run_info import note_steps
+from coord.workers.jobs.run_info import RunInfo, note_steps
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.journals import awaiting_retry, has_journals
 from coord.workers.pipelines.keys import PipelineKeys
@@ -60,13 +61,15 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
     """
     if run.info is None or not run.schedule:
         return
-    later = [
+    others = [
         each
-        for each in await read_fired(site.client, site.places, run.schedule, run.info.number)
+        for each in await read_fired(site.client, site.places, run.schedule)
         if each.firing.due_unix_ms == run.info.due_unix_ms and each.job_id != pipeline
     ]
-    noted = await noted_steps(site, run.schedule, later)
-    for each in later:
+    later = [each for each in others if each.number > run.info.number]
+    since = [*await _noted_since(site, run.info, others), *later]
+    noted = await noted_steps(site, run.schedule, since)
+    for each in since:
         if noted.get(each.number) or await found_steps(site, each.job_id):
             raise Refused(
                 f"{run.info} has had another run since, {each.job_id}, and this one might repeat "
@@ -86,6 +89,22 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
         "due time, and both might run the same steps of durable functions. Retry that run, or "
         f"use `coord schedule run {run.schedule} --due`"
     )
+
+
+async def _noted_since(site: Site, run: RunInfo, others: Sequence[Fired]) -> list[Fired]:
+    """Return the earlier runs that got their note after `run` was started, as by a retry."""
+    if not (earlier := [each for each in others if each.number < run.number]):
+        return []
+    places = site.places
+    start = only(await site.client.get(places.firing(run.schedule, run.number), prefix=True))
+    notes = await read_keys(
+        site.client, [places.run_steps(run.schedule, it.number) for it in earlier]
+    )
+    return [
+        each
+        for each, note in zip(earlier, notes, strict=True)
+        if start and note and note.create_revision > start.create_revision
+    ]
 
 
 async def _is_any_durable(site: Site) -> bool:

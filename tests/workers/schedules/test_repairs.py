@@ -491,6 +491,28 @@ def test_only_the_last_of_two_failed_runs_is_retried(kit: Kit) -> None:
     assert app.schedules.intervals("s", holes=True) == ()
 
 
+def test_the_last_run_is_not_retried_after_an_earlier_one_has_charged(kit: Kit) -> None:
+    older, newer = fail_twice_before_the_charge(kit)
+    app.pipelines.retry(older, "load", again=True)
+    kit.run()
+    with pytest.raises(Refused, match=rf"another run since, {older}.*--again"):
+        app.pipelines.retry(newer)
+    kit.run()
+    assert effects.count("charge 1") == 1
+
+
+def test_a_run_that_was_meant_to_charge_again_can_be_retried(kit: Kit) -> None:
+    load_then_bill()
+    kit.advance(hours=2)
+    broken.add(1)
+    run_due(again=True)
+    kit.run()
+    broken.clear()
+    app.pipelines.retry(app.schedules.runs("s")[-1].id)
+    kit.run()
+    assert effects.count("charge 1") == 2
+
+
 @every_way
 @pytest.mark.parametrize("is_old", [False, True])
 def test_the_steps_of_an_earlier_run_count_if_the_last_has_none(
