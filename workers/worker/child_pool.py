@@ -499,7 +499,7 @@ class ChildPool:
         """Kill every child that has jobs and return those jobs, without calls to the owner."""
         abandoned = self.assigned
         self.calls.clear()
-        for child in self._children:
+        for child in tuple(self._children):  # an inline child leaves the list as it is killed
             if child.assigned:
                 for held in child.assigned.values():
                     held.stop_clocks()
