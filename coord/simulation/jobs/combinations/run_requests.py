@@ -1,7 +1,9 @@
 """What the user asks of a schedule besides its due times: backfills, and retries of its runs."""
 
 import asyncio
-from contextlib import suppress
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from random import Random
 
 from attrs import frozen
@@ -27,7 +29,7 @@ class RunRequests:
     async def backfill(self) -> None:
         """Start a backfill of the last seconds."""
         luck = self.luck
-        with suppress(StillFilling, UnknownSchedule):
+        with suppress(StillFilling, UnknownSchedule), _unless_steps_would_repeat():
             first = iso(self.schedules.timer.now_unix_ms() - luck.randrange(500, 3_000))
             failed, missing = luck.random() < 0.2, luck.random() < 0.2
             await self.schedules.start_backfill(
@@ -53,11 +55,15 @@ class RunRequests:
             else:
                 for run in await self.schedules.runs(SCHEDULE):
                     if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
-                        await self._retry(run.id)
+                        with _unless_steps_would_repeat():
+                            await self.pipelines.retry(run.id, removed=())
 
-    async def _retry(self, pipeline: str) -> None:
-        try:
-            await self.pipelines.retry(pipeline, removed=())
-        except Refused as error:
-            if "another run" not in str(error):  # a backfill has replaced it
-                raise
+
+@contextmanager
+def _unless_steps_would_repeat() -> Iterator[None]:
+    """Accept the refusals that keep a due time from running its durable steps twice."""
+    try:
+        yield
+    except Refused as error:
+        if not re.search("another run|repeat steps", str(error)):
+            raise
