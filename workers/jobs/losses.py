@@ -23,6 +23,7 @@ from coord.workers.jobs.keys import KeyLayout
 
 TOMBSTONES_MAX = 1_000
 RECORD_BYTES = 256  # what the record of a start adds to a job, at most
+MAY_HAVE_BEGUN = "a worker that was lost may have begun it"
 
 
 def tombstone(places: KeyLayout, worker: str, lease: int) -> Put:
@@ -126,6 +127,11 @@ def after_losses(job: Job, claims: int, unstarted: int = 0) -> Job:
         job, tries=job.tries + claims - unstarted, lost=max(lost, 0), started_claim=0,
         lost_at=(), was_lost=True,
     )  # fmt: skip
+
+
+def expiry_cause(job: Job, cause: str) -> str:
+    """Return why a job has expired. A short run leaves no record if its worker is lost."""
+    return f"{cause}, but {MAY_HAVE_BEGUN}" if job.was_lost or job.lost_at else cause
 
 
 async def _lost_worker(client: KeyStore, places: KeyLayout, revision: int) -> str:

@@ -20,7 +20,7 @@ from coord.workers.jobs.durable import undo_advice
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
-from coord.workers.jobs.losses import after_losses
+from coord.workers.jobs.losses import after_losses, expiry_cause
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 
@@ -332,7 +332,7 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
     is_late = 0 < job.expires_unix_ms <= now_unix_ms
     if is_late and held.attempt == 1 and not (job.was_started or held.was_aborted):
-        cause = "not started in time"
+        cause = expiry_cause(job, "not started in time")
         return End(_ending(held, State.EXPIRED, worker, now_unix_ms, cause=cause))
     return None
 

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -314,3 +315,31 @@ async def test_the_stored_forms_are_those_of_the_golden_file(cluster: LocalClust
     await shop.lose(with_tombstone=True)
     (kv,) = (await shop.store.client.get(shop.store.places.features, prefix=True)).kvs
     assert kv.key.decode().startswith(golden["tombstone"])
+
+
+@pytest.mark.parametrize("was_lost", [False, True])
+@in_loop
+async def test_an_expired_job_says_whether_a_lost_worker_may_have_begun_it(
+    cluster: LocalCluster, was_lost: bool
+) -> None:
+    shop = Shop(cluster)
+    job = await shop.enqueue("push", expires_unix_ms=WallTimer().now_unix_ms() - 1)
+    if was_lost:
+        await shop.lose(with_tombstone=True)
+    async with shop.doomed(1):
+        ending = await shop.store.wait(job)
+    assert ending.state is State.EXPIRED
+    assert ("may have begun" in ending.cause) is was_lost
+
+
+@in_loop
+async def test_a_pool_gives_up_the_jobs_of_all_its_inline_children() -> None:
+    app, timer = App(), WallTimer()
+    pool = InlineChildPool(PoolSettings("inline:app", 2), timer, KitFunctions(app, timer), None)
+    pool._stopping = True  # no child takes the place of one that has ended
+    for run in range(2):
+        await pool._start_child(concurrent=True)
+        pool._children[-1].assigned[run] = Mock()
+    async with asyncio.timeout(10):
+        assert len(await pool.terminate("the worker was stopped")) == 2
+    assert not pool._children

@@ -9,6 +9,7 @@ from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_
 from coord.simulation.jobs.combinations.plan import TENANT
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
 from coord.workers.jobs.job import JobOutcome
+from coord.workers.jobs.losses import MAY_HAVE_BEGUN
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelineKeys, stage_of
@@ -270,7 +271,7 @@ def _check_ending(record: Record, trail: Trail, stay: Stay, ending: JobOutcome) 
                 for each in starts
             )
             is_late = job.expires_unix_ms > 0 and stay.at_ms >= run_ms(job.expires_unix_ms)
-            is_right = is_late and not has_started
+            is_right = is_late and (not has_started or MAY_HAVE_BEGUN in ending.cause)
         case _:
             is_right = _is_replaced(record, trail, stay) or _is_cancelled(record, trail, stay)
     if not is_right:
