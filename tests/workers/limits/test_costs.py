@@ -57,7 +57,7 @@ async def test_a_debounced_call_does_not_inherit_a_smaller_cost(args, fits) -> N
     store = JobStore(world.client, world.places, world.timer)
 
     async def call(**changed: int) -> str:
-        job = Job("f", {"n": 2, "m": 1} | changed, limits=("gpu",), unique="key")
+        job = Job("f", {"n": 2, "m": 1, **changed}, limits=("gpu",), unique="key")
         made = await store.enqueue("q", job, when_taken=WhenTaken.DEBOUNCE)
         await settle(200)
         return made.item
