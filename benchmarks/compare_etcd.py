@@ -96,7 +96,7 @@ class Bench:
 
     def __init__(self, folder: Path, base_port: int, share: float) -> None:
         self.coord = CoordCluster(folder, base_port)
-        self.etcd = EtcdCluster(folder, base_port + 100)
+        self.etcd = EtcdCluster(folder, base_port)
         self._load = build_etcdload(folder)
         self._share = share
         self._runs = 0

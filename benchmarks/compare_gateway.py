@@ -45,7 +45,7 @@ class Pair:
 
     def __init__(self, folder: Path, base_port: int, share: float, processes: int) -> None:
         self.coord = CoordCluster(folder, base_port, options=() if processes else ("--etcd",))
-        self.etcd = EtcdCluster(folder, base_port + 100)
+        self.etcd = EtcdCluster(folder, base_port)
         self._processes = processes
         self._gateway = f"127.0.0.1:{base_port + 90}"
         self._running = ExitStack()

@@ -139,7 +139,7 @@ class RecipeBench:
 
     def __init__(self, folder: Path, base_port: int, share: float) -> None:
         self._coord = CoordCluster(folder, base_port)
-        self._etcd = EtcdCluster(folder, base_port + 100)
+        self._etcd = EtcdCluster(folder, base_port)
         self._etcdload = build_etcdload(folder)
         self._share = share
         self._runs = 0

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 PATIENCE_S = 30.0
+FIRST_PORT = 60  # within the hundred ports of a base port, behind those of coord's members
 
 
 class EtcdCluster:
@@ -15,7 +16,8 @@ class EtcdCluster:
 
     def __init__(self, folder: Path, base_port: int, members: int = 3) -> None:
         self._folder = folder
-        self._ports = [(base_port + 2 * i, base_port + 2 * i + 1) for i in range(members)]
+        first = base_port + FIRST_PORT
+        self._ports = [(first + 2 * i, first + 2 * i + 1) for i in range(members)]
         self._processes: list[subprocess.Popen[bytes]] = []
         self.endpoints = [f"http://127.0.0.1:{client}" for client, _ in self._ports]
 

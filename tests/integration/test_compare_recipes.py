@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from benchmarks.compare_etcd import missing
+from coord.testing.local_cluster import free_base_port
 
 pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.long]
 
@@ -16,7 +17,8 @@ def test_short_runs_of_all_loads_meet_the_floors_and_nothing_fails() -> None:
     ran = subprocess.run(
         [
             *(sys.executable, "-m", "benchmarks.compare_recipes"),
-            *("--rounds", "1", "--share", "0.05", "--base-port", "27000", "-w", "json"),
+            *("--rounds", "1", "--share", "0.05", "-w", "json"),
+            *("--base-port", str(free_base_port(3))),
         ],
         capture_output=True,
         text=True,
