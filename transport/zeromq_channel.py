@@ -65,6 +65,9 @@ class ZmqChannel:
         """Return the descriptors that become readable: (messages, link events). See above."""
         return self._dealer.fileno(), self._link.fileno
 
+    def cork(self, *, is_on: bool) -> None:
+        """Do nothing: libzmq decides when it writes."""
+
     def send(self, payload: bytes) -> bool:
         """Queue one message; never blocks.
 

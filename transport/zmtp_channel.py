@@ -75,6 +75,10 @@ class ZmtpChannel:
         """Return the descriptor that becomes readable."""
         return (self._poller.fileno,)
 
+    def cork(self, *, is_on: bool) -> None:
+        """While it is on, messages are only queued; then they leave with one system call."""
+        self._outgoing.cork(is_on=is_on)
+
     def send(self, payload: bytes) -> bool:
         """Send one message or queue it; never blocks.
 

@@ -93,6 +93,7 @@ class Outgoing:
         self._lookup: Lookup | None = None
         self._recheck: Lookup | None = None  # made while an address does not answer
         self._has_switched = False  # this attempt has replaced one at an outdated address
+        self._is_corked = False
         self._tried = 0  # position in the resolved addresses
         self._pause_ms = settings.reconnect_ms
         self._asked_ms = 0.0  # when the unanswered heartbeat was sent
@@ -116,9 +117,16 @@ class Outgoing:
         if connection is None or not self.is_up or connection.is_full:
             return False
         connection.queue(header, payload)
-        self._flush(connection)
+        if not self._is_corked:
+            self._flush(connection)
         # The flush may have ended the connection, and dropped the message with it.
         return self._connection is connection
+
+    def cork(self, *, is_on: bool) -> None:
+        """Only queue messages from now on; or send those, and the next ones at once."""
+        self._is_corked = is_on
+        if not is_on and self._connection is not None and self.is_up and self.unsent:
+            self._flush(self._connection)
 
     @property
     def unsent(self) -> int:

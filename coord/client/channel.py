@@ -27,6 +27,10 @@ class LoopChannel(ClientChannel, Protocol):
         """Why it is not connected, if known; else empty."""
         ...
 
+    def cork(self, *, is_on: bool) -> None:
+        """While it is on, messages may be held back, so that the node receives them together."""
+        ...
+
     def filenos(self) -> tuple[int, ...]:
         """Return the descriptors that become readable."""
         ...

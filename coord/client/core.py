@@ -225,6 +225,10 @@ class ClientCore:
 
     # --- time ---
 
+    def has_claim_due(self, now_ms: float) -> bool:
+        """Tell whether `flush` has a waiting claim to send."""
+        return bool(self.claims) and any(lane.step_at_ms <= now_ms for lane in self.claims)
+
     def flush(self, now_ms: float) -> float:
         """Send all requests that can be sent now.
 

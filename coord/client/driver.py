@@ -581,7 +581,15 @@ class Driver:
     def _flush_now(self, now_ms: float) -> None:
         if not self.is_running:
             return
-        due_ms = self._core.flush(now_ms)
+        # A node that reads a claim together with the writes before it needs only one log entry.
+        corked = list(self._channels.values()) if self._core.has_claim_due(now_ms) else ()
+        for channel in corked:
+            channel.cork(is_on=True)
+        try:
+            due_ms = self._core.flush(now_ms)
+        finally:
+            for channel in corked:
+                channel.cork(is_on=False)
         if due_ms and self._linger is None:
             self._linger = self._loop.call_later((due_ms - now_ms) / 1000.0, self._lingered)
         self._arm(now_ms)

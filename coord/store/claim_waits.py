@@ -59,6 +59,7 @@ class _Supply:
     """The keys of one source that are not promised, and the claims that may want them."""
 
     stored: int
+    under_way: int
     arriving: int
     rivals: int
 
@@ -78,6 +79,7 @@ class ClaimWaits:
         self._closed: dict[bytes, None] = {}  # subfolders whose keys keep claims from waiting keys
         self._promised: Counter[bytes] = Counter()
         self._promises: dict[int, list[tuple[bytes, int]]] = {}
+        self._under_way: dict[bytes, int] = {}  # keys of earlier plans' writes that nobody took
         self._revision = 0  # up to which the changes are known
 
     def __len__(self) -> int:
@@ -87,6 +89,11 @@ class ClaimWaits:
     def is_searching(self) -> bool:
         """Whether `plan` has more to do without any change."""
         return bool(self._searching)
+
+    def is_concerned(self, revision: int, *, has_writes: bool) -> bool:
+        """Tell whether `plan` has anything to look at, with the store at this revision."""
+        has_news = has_writes or revision != self._revision
+        return bool(self._groups and (has_news or self._due or self._searching))
 
     def is_waiting(self, claimer: int) -> bool:
         """Tell whether the last `plan` has looked at all sources of a claim, and found nothing."""
@@ -130,6 +137,7 @@ class ClaimWaits:
             self._promised[source] -= keys
             if not self._promised[source]:
                 del self._promised[source]
+            self._under_way.pop(source, None)  # the writes before the claim have ended too
             self._touch(source)
 
     def plan(
@@ -142,15 +150,24 @@ class ClaimWaits:
 
         Args:
             store: the applied state.
-            ahead: writes that will be applied just before the returned transactions.
+            ahead: writes that will be applied just before the returned transactions. Until
+                they are, claims that come later are planned behind them too.
             is_present: tells whether a claimer would get its answer; if not, its claim is dropped.
         """
         self._follow(store)
         if self._searching:
             self._search(store, next(iter(self._searching)))
-        arriving = self._arriving(ahead) if ahead and self._waits else {}
-        if not self._due:
-            return []
+        arriving = self._arriving(ahead) if ahead and self._groups else {}
+        planned = self._serve(store, arriving, is_present) if self._due else []
+        for source, keys in arriving.items():
+            if keys:
+                self._under_way[source] = self._under_way.get(source, 0) + keys
+        return planned
+
+    def _serve(
+        self, store: Store, arriving: dict[bytes, int], is_present: Callable[[int], bool]
+    ) -> list[tuple[int, Txn]]:
+        """Plan the claims that are due, and leave in `arriving` what they do not take."""
         due, self._due = self._due, {}
         lines = (iter(each.waits.values()) for each in due if each not in self._searching)
         heads = [(wait.arrival, wait, line) for line in lines if (wait := next(line, None))]
@@ -178,7 +195,15 @@ class ClaimWaits:
                 heappush(heads, (following.arrival, following, line))
         for wait in ended:
             del self._waits[wait.claimer], wait.group.waits[wait.claimer]
+        self._note_left(supplies, arriving)
         return planned
+
+    def _note_left(self, supplies: dict[bytes, _Supply | None], arriving: dict[bytes, int]) -> None:
+        for source, left in supplies.items():
+            if left is not None and source in arriving:
+                arriving[source] = left.arriving
+            if left is not None and source in self._under_way:
+                self._under_way[source] = left.under_way
 
     def sweep(self) -> None:
         """Forget the sources that nobody has used since the last call."""
@@ -192,6 +217,7 @@ class ClaimWaits:
                     del self._by_start[start]
         for group in self._groups.values():
             group.is_used = False
+        self._under_way.clear()  # of writes that have failed
         if unused:
             self._index_groups()
 
@@ -203,6 +229,8 @@ class ClaimWaits:
         names = sum(len(each.ranks) + 1 for each in self._groups.values())
         if names + len(ranks) >= NAMES_MAX or len(self._groups) >= limits.CLAIM_GROUPS_MAX:
             raise error_from(ErrorCode.TOO_MANY_REQUESTS, "too many different claims wait here")
+        if not self._groups:
+            self._revision = 0  # the changes were not followed
         group = self._groups[encoded] = _Group(sources, ranks)
         for start, rank in ranks.items():
             self._by_start.setdefault(start, {})[group] = rank
@@ -249,6 +277,7 @@ class ClaimWaits:
         if not self._groups or known == self._revision:
             return
         if not known or (changed := store.changed_folders(known + 1)) is None:
+            self._under_way.clear()
             for group in self._groups.values():
                 self._restart_search(group)
             return
@@ -256,6 +285,7 @@ class ClaimWaits:
         for subfolder in [*subfolders, *self._closed] if has_large_deletes else subfolders:
             if subfolder.endswith(self._subfolders):
                 self._closed.pop(subfolder, None)
+                self._under_way.pop(subfolder, None)
                 self._touch(subfolder)
 
     def _arriving(self, ops: Sequence[WriteOp]) -> dict[bytes, int]:
@@ -298,13 +328,14 @@ class ClaimWaits:
         """Return what a folder has; None if it is empty or closed."""
         source, unless = folder + group.sources.source, folder + group.sources.unless
         stored = store.count(source, end_of(source))
-        if not (stored or arriving):
+        under_way = self._under_way.get(source, 0)
+        if not (stored or under_way or arriving):
             return None
         if store.count(unless, end_of(unless)):
             self._closed[unless] = None
             return None
         rivals = sum([len(each.waits) for each in self._serving(folder)])
-        return _Supply(max(0, stored - self._promised.get(source, 0)), arriving, rivals)
+        return _Supply(max(0, stored - self._promised.get(source, 0)), under_way, arriving, rivals)
 
     def _take(
         self, wait: _Wait, supply: Callable[[_Group, bytes], _Supply | None]
@@ -338,19 +369,22 @@ class ClaimWaits:
     def _promise(self, wait: _Wait, source: bytes, supply: _Supply, keys: int) -> None:
         # Arriving keys need no promise: they are claimed in the entry that brings them.
         stored = min(keys, supply.stored)
+        under_way = min(keys - stored, supply.under_way)
+        promised = stored + under_way
         supply.stored -= stored
-        supply.arriving -= keys - stored
+        supply.under_way -= under_way
+        supply.arriving -= keys - promised
         supply.rivals = max(1, supply.rivals - 1)
-        if stored:
-            self._promised[source] += stored
-            self._promises.setdefault(wait.claimer, []).append((source, stored))
+        if promised:
+            self._promised[source] += promised
+            self._promises.setdefault(wait.claimer, []).append((source, promised))
 
 
 _ANY = (0, limits.CLAIM_KEYS_MAX)
 
 
 def _size(supply: _Supply) -> int:
-    return supply.stored + supply.arriving
+    return supply.stored + supply.under_way + supply.arriving
 
 
 def _first_supplied(

@@ -20,8 +20,8 @@ are then as if compacted.
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
-from operator import attrgetter
+from itertools import chain, repeat
+from operator import attrgetter, itemgetter
 
 import msgspec
 
@@ -38,6 +38,7 @@ _PART_CHANGES = 256  # of a record with runs, fetched together
 _FOLLOWED_CHANGES = 16  # of one key, one by one
 _PUT, _DELETE = EventKind.PUT, EventKind.DELETE  # the members of an enum are slow to look up
 _written_key = attrgetter("kv.key")
+_head = itemgetter(0, 1)
 _SHIFT = CHUNK_REVISIONS.bit_length() - 1
 _MASK = CHUNK_REVISIONS - 1
 
@@ -318,7 +319,8 @@ class History:
                 has_runs |= bool(entry.runs)
                 for start, stop, is_run in entry.stretches():
                     keys += () if is_run else map(_written_key, entry.changes[start:stop])
-        return {key[: key.rfind(b"/") + 1]: None for key in keys}, has_runs
+        parts = dict.fromkeys(map(_head, map(bytes.rpartition, keys, repeat(b"/"))))
+        return dict.fromkeys(map(b"".join, parts)), has_runs
 
     def change_count(self, revision: int) -> int:
         """Return the number of changes in a kept revision."""

@@ -19,6 +19,8 @@ from coord.transport.lookup import Lookup
 from coord.transport.settings import LinkSettings
 from coord.transport.zmtp import NodeTransport, open_node_transport
 from coord.transport.zmtp_wire import GREETING, ready
+from tests.contracts.conftest import Taken
+from tests.transport.tls_net import Net
 
 SETTINGS = LinkSettings(
     heartbeat_ms=50, heartbeat_timeout_ms=200, reconnect_ms=10, reconnect_ms_max=50
@@ -275,3 +277,19 @@ def test_an_attempt_at_a_dead_address_ends_when_the_name_has_another(monkeypatch
             lambda: node.peers.are_up[2] or bool(node.peers.links[2].since_ms > 10_000), node, moved
         )
         assert node.peers.are_up[2]  # long before the system would give up
+
+
+def test_corked_messages_leave_together() -> None:
+    with contextlib.closing(Net()) as net:
+        node = net.node(None, "tcp")
+        channel = net.dial(node.listener.address, settings=LinkSettings())
+        net.route(node, channel)
+        channel.cork(is_on=True)
+        assert channel.send(b"verdict")
+        assert channel.send(b"claim")
+        node.poller.wait(20)
+        assert node.listener.receive(9, 1000) == []
+        channel.cork(is_on=False)
+        arrived: Taken[tuple[bytes, bytes]] = Taken()
+        net.settle(lambda: arrived.take(node.listener.receive(9, 1000)) != [])
+        assert [payload for _, payload in arrived] == [b"verdict", b"claim"]

@@ -57,6 +57,7 @@ AHEAD_IN_WORKER_MAX = 512
 LOOKAHEAD = 32  # jobs that may wait for a process while async jobs behind them are claimed
 SHORT_US = 500_000  # the start of a longer job is always recorded first
 LONG_US = 100_000
+INSTANT_US = 1_000
 _WEIGHT = 0.1
 IN_CHILD = "child"
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
@@ -102,6 +103,11 @@ class RunTimes:
     def is_short(self, name: str) -> bool:
         """Tell whether jobs of this name are known to be short."""
         return self._by_name_us.get(name, SHORT_US) < SHORT_US
+
+    @property
+    def are_instant(self) -> bool:
+        """Whether the recent jobs took less time than a write to the store does."""
+        return self._all_us < INSTANT_US
 
     def depth(self, name: str) -> int:
         """Return how many jobs a child may have that runs a job of this name; 1 or more."""

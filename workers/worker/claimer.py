@@ -31,7 +31,10 @@ from coord.workers.worker.previous_release import POLL_S, Turns, find_ready, wak
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
-CLAIM_MAX = 256
+CLAIM_MAX = 512
+LINGER_S = (
+    0.01  # how long the claim after instant jobs waits for their verdicts, to leave with them
+)
 RETRY_S = 0.2
 SETTLE_S = 1.0  # how long a stopping worker waits to learn what its last claim has taken
 RECENT_MAX = 64  # queues of patterns that the registry names
@@ -66,6 +69,10 @@ class ClaimerOwner(Protocol):
     @property
     def known(self) -> KnownFunctions:
         """The job functions that the worker can run."""
+        ...
+
+    def may_linger(self, *, has_backlog: bool) -> bool:
+        """Tell whether the next claim loses nothing by waiting for a verdict."""
         ...
 
     def room_to_claim(self, *, has_backlog: bool) -> int:
@@ -117,6 +124,7 @@ class JobClaimer:
         self._is_open = self._is_scheduled = False
         self._is_reading = False
         """Whether `run` waits for an answer, so that there may be a demand."""
+        self._lingering: asyncio.TimerHandle | None = None
         self._settled: asyncio.Future[None] | None = None
         self._expected: set[bytes] = set()  # keys of left jobs that are being claimed
         self._seen: set[Claim] | None = None  # all claims since a look-up began
@@ -151,6 +159,13 @@ class JobClaimer:
         if not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._update)
+
+    def stop_lingering(self) -> None:
+        """Send the claim that has waited to share a message and a log entry with verdicts."""
+        if self._lingering is not None:
+            self._lingering.cancel()
+            self._lingering = None
+            self.update_soon()
 
     def recheck_left(self) -> None:
         """Check the jobs left by other workers again: this worker's functions may have changed."""
@@ -208,6 +223,8 @@ class JobClaimer:
     def _update(self) -> None:
         self._is_scheduled = False
         if self._is_open:
+            if self._lingering is not None:
+                return
             demand = self._demand()
             self._announcements.on_room(self._is_next if demand.room else None)
             if self._is_reading:
@@ -293,6 +310,9 @@ class JobClaimer:
             self._pass_on(queue, Fetched(list(each.kvs), reasons))
         if had_backlog and fetched:
             self._owner.on_drained()
+        has_backlog = self._has_backlog
+        if fetched and not self._lingering and self._owner.may_linger(has_backlog=has_backlog):
+            self._lingering = asyncio.get_running_loop().call_later(LINGER_S, self.stop_lingering)
         return bool(fetched) or not any(each.left for each in results)
 
     def _on_drained(self) -> None:

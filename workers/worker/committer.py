@@ -64,7 +64,7 @@ from coord.workers.worker.settlement import (
 )
 
 # The second transaction travels while the first is answered, which hides a round trip. More would
-# only split the same verdicts into smaller transactions.
+# only split the same verdicts into smaller transactions, as the second does in a busy worker.
 IN_FLIGHT_MAX = 2
 FULL_IN_FLIGHT_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
 SETTLEMENTS_MAX = 128  # in one transaction
@@ -77,8 +77,17 @@ log = structlog.get_logger("workers")
 class CommitterOwner(Protocol):
     """Decides the verdicts."""
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether claimed jobs wait for a child, so that more verdicts will follow soon."""
+        ...
+
     def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
         """Return operations to add to the transaction of verdicts; their replies are ignored."""
+        ...
+
+    def on_sending(self) -> None:
+        """Called in the loop iteration before that in which a transaction normally leaves."""
         ...
 
     def on_settled(self, results: Sequence[Settlement]) -> None:
@@ -176,11 +185,14 @@ class Committer:
             count = 1 if self._entries[0].alone else SETTLEMENTS_MAX
             self._spawn(partial(self._send, _Batch(self._entries[:count], self._refusals)))
             del self._entries[:count]
+            self._owner.on_sending()
         if not self._entries and not self._under_way:
             self._quiet.set()
 
     def _can_send_more(self) -> bool:
-        most = FULL_IN_FLIGHT_MAX if len(self._entries) >= SETTLEMENTS_MAX else IN_FLIGHT_MAX
+        most = 1 if self._owner.is_busy else IN_FLIGHT_MAX
+        if len(self._entries) >= SETTLEMENTS_MAX:
+            most = FULL_IN_FLIGHT_MAX
         return self._group is not None and self._under_way < most and not self._paused
 
     def _spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:

@@ -316,6 +316,11 @@ class WorkerSession:
         """The job functions of the children."""
         return self._pool.known
 
+    def may_linger(self, *, has_backlog: bool) -> bool:
+        """Tell whether a verdict is about to come, and no child would lack a job meanwhile."""
+        ends_at_once = self._run_times.are_instant and not self._is_recording
+        return ends_at_once and (self.is_busy or not has_backlog)
+
     def room_to_claim(self, *, has_backlog: bool) -> int:
         """Return how many jobs to claim.
 
@@ -628,9 +633,20 @@ class WorkerSession:
         self._dispatcher.dispatch()
         self._dispatcher.sweep_later()
 
+    # --- settling (called by the committer) ---
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether claimed jobs wait for a child."""
+        return bool(self._dispatcher.backlog)
+
     def release_ops(self, jobs: Sequence[HeldJob]) -> list[TxnOp]:
         """Return the operations that delete the entries of left jobs, sent with their verdicts."""
         return [release_entry(held.taken[1], held.kv) for held in jobs if held.taken]
+
+    def on_sending(self) -> None:
+        """Let the next claim travel with the verdicts."""
+        self._claimer.stop_lingering()
 
     def on_settled(self, results: Sequence[Settlement]) -> None:
         """Forget and count the jobs whose verdicts the store has answered."""

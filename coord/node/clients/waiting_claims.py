@@ -22,7 +22,7 @@ from coord.protocol.frames import (
     WriteRejected,
     WriteReply,
 )
-from coord.protocol.requests import ErrorReply, WriteOp
+from coord.protocol.requests import ErrorReply
 from coord.store.claim_waits import ClaimWaits
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Store
@@ -107,15 +107,13 @@ class WaitingClaims:
     def propose(self, store: Store, now_ms: float) -> bool:
         """Add the claims that can take keys to the collected writes; return whether any can."""
         drain = self._writes.drain
-        ahead: list[WriteOp] = []
-        if drain is not self._drain:
-            self._drain, self._foreseen = drain, 0
-        if self._held:
-            frames = zip(
-                drain.encoded[self._foreseen :], drain.frames[self._foreseen :], strict=True
-            )
-            ahead = [op for raw, each in frames if len(raw) < _FORESEEN_BYTES for op in each.ops]
-        self._foreseen = len(drain.frames)
+        first = self._foreseen if drain is self._drain else 0
+        self._drain, self._foreseen = drain, len(drain.frames)
+        has_writes = first < self._foreseen
+        if not (self._to_tell or self._waits.is_concerned(store.revision, has_writes=has_writes)):
+            return False
+        frames = zip(drain.encoded[first:], drain.frames[first:], strict=True)
+        ahead = [op for raw, each in frames if len(raw) < _FORESEEN_BYTES for op in each.ops]
         planned = self._waits.plan(store, ahead, self._is_present)
         for writer, txn in planned:
             held = self._held[writer]

@@ -119,6 +119,9 @@ class _Channel:
         self._process, self._number = process, number
         self._address, self._channel = address, channel
 
+    def cork(self, *, is_on: bool) -> None:
+        """See LoopChannel; here, each message has a delay of its own."""
+
     def filenos(self) -> tuple[int, ...]:
         """See LoopChannel."""
         return (self._number,)

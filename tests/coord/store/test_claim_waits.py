@@ -167,6 +167,30 @@ def test_a_claim_is_planned_behind_the_write_that_brings_its_key(world):
     assert world.serve() == {}
 
 
+def test_a_claim_is_planned_behind_a_write_that_is_not_applied_yet(world):
+    world.wait(1, "t")
+    world.serve()
+    world.waits.remove(1)
+    enqueue = putting("t7")
+    assert world.plan([enqueue]) == []
+    world.wait(1, "t")
+    world.wait(2, "t")
+    [(claimer, txn)] = world.plan()
+    world.cluster.write(enqueue)
+    assert world.plan() == []  # the key is promised
+    assert world.apply(claimer, txn) == {"t7": 1}
+    assert world.serve() == {}
+
+
+def test_a_write_that_fails_costs_a_claimer_one_empty_claim(world):
+    world.wait(1, "t")
+    world.serve()
+    world.waits.remove(1)
+    world.plan([Txn((), tuple(putting("t7") for _ in range(50)))])
+    assert world.claim("t") == {}
+    assert world.claim("t") is None
+
+
 def test_a_claim_that_cannot_take_a_key_does_not_keep_it_from_the_next(world):
     world.wait(1, "a/", "b/", bounds=((b"b/", 0, 0),))
     world.wait(2, "a/", "b/", ranks=1)
@@ -301,8 +325,11 @@ def test_no_claim_waits_beside_a_key_that_it_could_take(world, seed):
                 for each in list(under_way):
                     world.apply(each, under_way.pop(each))
         planned = world.waits.plan(world.store, ahead)
-        for op in ahead:
-            world.cluster.write(op)
+        if ahead and luck.random() < 0.3 and (late := luck.randrange(6, 9)) not in under_way:
+            waiting[late] = luck.choice(choices)
+            world.wait(late, *waiting[late])
+            planned += world.plan()
+        world.cluster.write(Txn((), tuple(ahead) if luck.random() < 0.8 else ()))  # or it fails
         for each, txn in planned if ahead else ():
             del waiting[each]
             world.apply(each, txn)

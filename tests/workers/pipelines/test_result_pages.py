@@ -215,8 +215,10 @@ class _Scanner:
             committer.settle(self.held, judge(self.held, outcome, "w", 0, float))
             await committer.wait_idle()
 
-    def plan_claims(self) -> list[Any]:
-        return []
+    is_busy = False
+
+    def on_sending(self) -> None:
+        pass
 
     def release_ops(self, jobs: list[HeldJob]) -> list[Any]:
         return []

@@ -1,5 +1,6 @@
 """What a waiting worker costs, claims and hands back: real workers on a store at hand."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,8 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import shows, working
+from coord.workers.worker import claimer
+from coord.workers.worker.child_pool import RunTimes
 from coord.workers.worker.shutdown import Urgency
 
 pytestmark = pytest.mark.integration
@@ -30,6 +33,11 @@ async def until_waiting(store: JobStore) -> None:
     await settle()
 
 
+def expect_instant_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RunTimes, "are_instant", True)
+    monkeypatch.setattr(RunTimes, "is_short", lambda *_: True)
+
+
 @pytest.mark.parametrize("empty", [0, 9])
 @in_loop
 async def test_a_job_costs_its_enqueue_one_claim_and_its_verdict_whatever_else_is_served(
@@ -43,6 +51,35 @@ async def test_a_job_costs_its_enqueue_one_claim_and_its_verdict_whatever_else_i
             await store.wait(await store.enqueue("default", Job("noop")))
         txns = [op for op in cluster.applied[before:] if isinstance(op, Txn)]
     assert sum(map(writes, txns)) == 3 * 6
+
+
+@in_loop
+async def test_the_claim_after_an_instant_job_leaves_with_its_verdict(
+    app: str, store: JobStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expect_instant_jobs(monkeypatch)
+    monkeypatch.setattr(claimer, "LINGER_S", 3_600.0)
+    async with working(store.client, app, slots=2, steward=False):
+        await until_waiting(store)
+        await until_waiting(store)  # the first one's verdict has let this claim go
+        await store.enqueue("default", Job("hang", {"started": str(tmp_path / "pid")}))
+        await shows(store, "hanging")
+        waits = await store.enqueue("default", Job("noop"))
+        await settle()
+        found = await store.find(waits)
+        assert found is not None
+        assert found.state is State.READY
+
+
+@in_loop
+async def test_a_job_that_was_expected_to_be_instant_keeps_no_free_slot_idle(
+    app: str, store: JobStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expect_instant_jobs(monkeypatch)
+    async with working(store.client, app, slots=2, steward=False), asyncio.timeout(30):
+        await store.enqueue("default", Job("hang", {"started": str(tmp_path / "pid")}))
+        await shows(store, "hanging")
+        assert (await store.wait(await store.enqueue("default", Job("noop")))).state is State.DONE
 
 
 @in_loop

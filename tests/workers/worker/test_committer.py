@@ -176,8 +176,12 @@ def test_an_answer_that_tells_of_another_claims_ending_is_stale() -> None:
 class Owner:
     """Notes what became of the verdicts."""
 
-    def __init__(self):
+    def __init__(self, is_busy=False):
         self.settlements = []
+        self.is_busy = is_busy
+
+    def on_sending(self):
+        pass
 
     def release_ops(self, jobs):
         return []
@@ -226,14 +230,17 @@ async def test_two_refusals_for_one_ended_lease_of_results_do_not_end_the_sessio
     assert owner.settlements == [Settled.DONE, Settled.DONE]
 
 
-@pytest.mark.parametrize(("full", "sent"), [(100, IN_FLIGHT_MAX), (2, FULL_IN_FLIGHT_MAX)])
+@pytest.mark.parametrize(
+    ("full", "is_busy", "sent"),
+    [(100, False, IN_FLIGHT_MAX), (100, True, 1), (2, True, FULL_IN_FLIGHT_MAX)],
+)
 @in_loop
 async def test_only_full_transactions_are_sent_far_ahead(
-    store: JobStore, monkeypatch: pytest.MonkeyPatch, full: int, sent: int
+    store: JobStore, monkeypatch: pytest.MonkeyPatch, full: int, is_busy: bool, sent: int
 ) -> None:
     monkeypatch.setattr(committer_module, "SETTLEMENTS_MAX", full)
     jobs = [await claimed(store, Job("f")) for _ in range(12)]
-    owner, calls, answering, txn = Owner(), [], asyncio.Event(), store.client.txn
+    owner, calls, answering, txn = Owner(is_busy), [], asyncio.Event(), store.client.txn
 
     async def slow(*args):
         calls.append(args)

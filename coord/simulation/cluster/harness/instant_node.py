@@ -137,6 +137,9 @@ class InstantChannel:
         if node is not None:
             node.channels.append(self)
 
+    def cork(self, *, is_on: bool) -> None:
+        """See LoopChannel; nothing is held back."""
+
     def filenos(self) -> tuple[int, ...]:
         """Return the descriptor that is readable while messages or events wait."""
         return (self._signal.descriptor,)
