@@ -1,6 +1,7 @@
 """LimitStore: sets limits, and reads them at one revision. The steward enforces them."""
 
 import asyncio
+import logging
 from collections.abc import Iterable, Mapping, Sequence
 
 from attrs import evolve, frozen
@@ -21,8 +22,9 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.direct_admission import SEE_LEDGER
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.limit_names import rule_names
+from coord.workers.jobs.limit_names import QUEUE, rule_names
 from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.transitions import read_admission
 from coord.workers.limits.bucket import Bucket, charged, decode_bucket
 from coord.workers.limits.fifo import Line, order
@@ -44,6 +46,8 @@ ENTRIES_MAX = 10_000  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
 _COUNTED = (b"admitted/", b"waiting/", b"pause/")
 _IN_LEDGER = Bucket(0, 0)  # in a view, until its ledger was read
+
+log = logging.getLogger("coord.workers")
 
 
 @frozen
@@ -334,9 +338,9 @@ class LimitStore:
         """Set the rule of a limit; it takes effect at once.
 
         A limit named "queue.Q" applies to the whole queue Q: its ready jobs are parked, and its
-        running ones are not counted. If a limit is lowered, running jobs continue, and the
-        new number is reached as they end. A new rate starts with a full burst; setting the rule
-        that a limit already has changes nothing.
+        running ones are not counted, which a warning says. If a limit is lowered, running jobs
+        continue, and the new number is reached as they end. A new rate starts with a full burst;
+        setting the rule that a limit already has changes nothing.
 
         Args:
             name: the name of the limit, as listed or as plain text, or a pattern such as
@@ -352,7 +356,24 @@ class LimitStore:
             name, value = definition.name, await self._kind.stored(rule)
             is_same = ops.value(self._places.rule(name), "==", value)
             with using_reserve():
-                await self._client.txn([is_same], failure=self._kind.steps(name, value))
+                reply = await self._client.txn([is_same], failure=self._kind.steps(name, value))
+            if not reply.succeeded and name.startswith(QUEUE):
+                with if_permitted():
+                    await self._warn_of_uncounted(name)
+
+    async def _warn_of_uncounted(self, name: str) -> None:
+        held = self._places.queues + f"{name.removeprefix(QUEUE)}/held/".encode()
+        rule = ops.get(self._places.rule(name))
+        found = await self._client.txn([], [rule, ops.get(held, prefix=True, count_only=True)])
+        own, running = found.replies
+        assert isinstance(own, RangeReply)
+        assert isinstance(running, RangeReply)
+        if running.count and own.kvs and own.kvs[0].version == 1:
+            log.warning(
+                "limit %s does not count the jobs that are running already (%d), even if they "
+                "run again after a lost worker; to be exact, pause the queue until they have ended",
+                *(name, running.count),
+            )
 
     @recorded("limit")
     async def remove(self, name: str) -> bool:

@@ -23,6 +23,7 @@ def test_jobs_that_arrive_while_the_question_is_open_are_not_deleted(page, serve
     page.open(f"{served.address}/jobs?queue=mail&state=ready")
     page.click("button", "Delete all that match")
     page.wait_for("dialog", "Delete 3 jobs?")
+    page.wait_for("dialog", "never runs its planned undos")
     later = enqueue(served, 5)
     served.do(lambda jobs: jobs.cancel(counted[0]))
     page.click("dialog button", "Delete 3 jobs")

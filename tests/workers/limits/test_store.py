@@ -100,3 +100,19 @@ async def test_a_rule_that_limits_less_than_it_seems_to_is_set_with_a_warning(
     await store.set(name, rule)
     assert (await store.show(name)).rule == rule
     assert [warning in each for each in caplog.messages] == ([True] if warning else [])
+
+
+@in_loop
+async def test_the_first_limit_of_a_queue_warns_of_the_running_jobs(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    world = JobWorld()
+    await world.enqueue(Job("f"))
+    await world.claim()
+    await _store(world).set("queue.idle", Rule(concurrency=1))
+    assert not caplog.text
+    await _store(world).set("queue.q", Rule(concurrency=1))
+    assert "limit queue.q does not count the jobs that are running already (1)" in caplog.text
+    caplog.clear()
+    await _store(world).set("queue.q", Rule(concurrency=2))
+    assert not caplog.text

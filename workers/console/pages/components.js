@@ -224,6 +224,16 @@ export function errorText({ outcome, message }, subject = "") {
   return `${outcome === "partly done" ? "Partly" : "Not"} done${about}: ${message}`;
 }
 
+/** What to know before jobs are deleted. */
+export const skippedUndos = () =>
+  h(
+    "p",
+    null,
+    "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, or use ",
+    h("code", null, "coord job retry --undo ID"),
+    " if it is dead.",
+  );
+
 /** Ask a question, with `details` below it; return whether the user agreed. */
 export function askToConfirm(question, label, ...details) {
   return new Promise((resolve) => {

@@ -3,7 +3,17 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
-import { actionButton, emptyText, facts, link, notify, pageHeader, relativeTime, table } from "./components.js";
+import {
+  actionButton,
+  emptyText,
+  facts,
+  link,
+  notify,
+  pageHeader,
+  relativeTime,
+  skippedUndos,
+  table,
+} from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./log.js";
@@ -100,6 +110,7 @@ function card(group, times, { refresh, draw }) {
       {
         subject: group.name,
         question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`,
+        details: verb === "Discard" ? skippedUndos() : undefined,
         style,
         onDone: refresh,
         queue: group.queue,

@@ -15,6 +15,7 @@ import {
   pageHeader,
   progressText,
   section,
+  skippedUndos,
 } from "./components.js";
 import { formatShortDuration, formatDuration, localTimes } from "./format.js";
 import { resumeButton } from "./queues.js";
@@ -47,6 +48,7 @@ export function view(job, { query }, { refresh, go, draw }) {
         style: action === "retry" ? "strong" : "",
         queue: job.queue,
         question: action === "wake" ? "Run this job now, before it is due?" : `${LABELS[action]} this job?`,
+        details: action === "delete" && job.journal && job.state !== "done" ? skippedUndos() : undefined,
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },
     );

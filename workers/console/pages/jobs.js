@@ -14,6 +14,7 @@ import {
   pageHeader,
   pill,
   relativeTime,
+  skippedUndos,
   stateLabel,
   table,
   tabs,
@@ -238,6 +239,7 @@ function actionBar(data, query, states, tools) {
             { ids: [...selected], only_dead: areDead },
             {
               question: `${name(act)} ${plural(selected.size, "job")}?`,
+              details: act === "delete" ? skippedUndos() : undefined,
               onDone: () => {
                 selected.clear();
                 return tools.refresh();
@@ -279,7 +281,8 @@ async function actOnAll(pressed, act, query, tools) {
     } while (after);
     const verb = act[0].toUpperCase() + act.slice(1);
     if (!total) return notify(`There are no jobs to ${act}.`);
-    if (!(await askToConfirm(`${verb} ${plural(total, "job")}?`, `${verb} ${plural(total, "job")}`))) return undefined;
+    const label = `${verb} ${plural(total, "job")}`;
+    if (!(await askToConfirm(`${label}?`, label, act === "delete" ? skippedUndos() : null))) return undefined;
     let done = 0,
       refused = 0;
     do {
