@@ -60,7 +60,10 @@ class Refused(Exception):
 
 _PYTEST = "make full-environment && build/full-venv/bin/python -m pytest -q --no-skips"
 _READ_GOLDEN_FILES = "$(git grep -il golden -- '*/test_*.py' ':!*/releases/*' ':!*/house/*')"
-_SIMULATORS = ("sim", "sim-recipes", "sim-jobs", "sim-combinations", "sim-edits")
+# Each of these takes at most about six minutes on two cores.
+_SEEDS = {
+    "sim": 1000, "sim-recipes": 120, "sim-jobs": 80, "sim-combinations": 1000, "sim-edits": 2000,
+}  # fmt: skip
 # The short ones come first.
 PARTS = (
     Part("install-wheel", "make wheel && .ci/install wheel"),
@@ -69,7 +72,8 @@ PARTS = (
     Part("old-data", f"{_PYTEST} tests/releases/test_stored_data.py {_READ_GOLDEN_FILES}"),
     Part("upgrade", f"{_PYTEST} tests/releases --ignore tests/releases/test_stored_data.py"),
     *(Part(name, f"make {name}") for name in ("chaos", "chaos-jobs", "drill-jobs", "test-web")),
-    *(Part(name, f"make {name}") for name in ("test-all", *_SIMULATORS)),
+    *(Part(name, f"make {name} SEEDS={seeds}") for name, seeds in _SEEDS.items()),
+    Part("test-all", "make test-all"),
     Part(
         "test-chart",
         ".ci/programs && PYTEST_ADDOPTS=--no-skips make test-chart",

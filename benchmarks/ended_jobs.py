@@ -164,7 +164,10 @@ def restart(fleet: NodeFleet, client: coord.Client, number: int) -> None:
 
     wait_for(is_back, PATIENCE_S, lambda: fleet.log(name)[-1000:])
     took_s, used_s = time.monotonic() - began_s, cpu_seconds([pid_of(fleet, name)])
-    click.echo(f"  back after kill -9 in {took_s:.1f} s, with {used_s:.1f} s of processor time")
+    click.echo(
+        f"  back after kill -9 in {took_s:.1f} s, with {used_s:.1f} s of processor time"
+        f" and {resident_bytes(pid_of(fleet, name)) / MIB:,.0f} MiB"
+    )
 
 
 def describe(fleet: NodeFleet, client: coord.Client, name: str) -> None:
