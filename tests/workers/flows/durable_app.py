@@ -84,6 +84,6 @@ async def print_together(path: Path) -> None:
 
 
 @app.job
-async def crashing_together(flow: AsyncFlow, path: Path) -> None:
-    flow.undo(note, path, "refunded")
+async def crashing_together(flow: AsyncFlow, path: Path, order: int) -> None:
+    flow.undo(note, path, f"refunded-{order}")
     await flow.options(max_attempts=1).step(print_together, path)

@@ -68,9 +68,14 @@ async def test_a_crash_among_other_jobs_counts_against_the_steps_and_gives_one_m
     app: str, store: JobStore, tmp_path: Path
 ) -> None:
     effects = tmp_path / "effects"
-    job = Job("crashing_together", {"path": str(effects)}, backoff=AT_ONCE, attempts_max=1)
-    ids = [await store.enqueue("default", job) for _ in range(2)]
+    orders = ({"path": str(effects), "order": order} for order in (1, 2))
+    jobs = (Job("crashing_together", args, backoff=AT_ONCE, attempts_max=1) for args in orders)
+    ids = [await store.enqueue("default", job) for job in jobs]
     async with working(store.client, "tests.workers.flows.durable_app:app", slots=2):
         for job_id in ids:
             assert "failed after 2 attempts: ChildProcessError" in (await store.wait(job_id)).cause
-    assert sorted(effects.read_text().split()) == ["printed"] * 3 + ["refunded"] * 2
+    found = effects.read_text().split()
+    assert found.count("printed") == 3
+    assert set(found) == {"printed", "refunded-1", "refunded-2"}
+    # The last crash can hit the other job's undo before that is recorded, so that it runs again.
+    assert len(found) <= 6
