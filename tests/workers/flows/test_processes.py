@@ -68,9 +68,11 @@ async def test_a_crash_among_other_jobs_counts_against_the_steps_and_gives_one_m
     app: str, store: JobStore, tmp_path: Path
 ) -> None:
     effects = tmp_path / "effects"
-    orders = ({"path": str(effects), "order": order} for order in (1, 2))
-    jobs = (Job("crashing_together", args, backoff=AT_ONCE, attempts_max=1) for args in orders)
-    ids = [await store.enqueue("default", job) for job in jobs]
+    ids = []
+    for order in (1, 2):
+        args: dict[str, object] = {"path": str(effects), "order": order}
+        job = Job("crashing_together", args, backoff=AT_ONCE, attempts_max=1)
+        ids.append(await store.enqueue("default", job))
     async with working(store.client, "tests.workers.flows.durable_app:app", slots=2):
         for job_id in ids:
             assert "failed after 2 attempts: ChildProcessError" in (await store.wait(job_id)).cause
