@@ -179,9 +179,11 @@ class ScheduleLog:
         outcome = decode(value, RunOutcome) or RunOutcome("running")
         if outcome.state != (state := self._state(run, self._revision)):
             raise Violation(f"{run} is {state}, and its history says {outcome}")
+        # A repair continues a pipeline under a new number; its earlier jobs keep the old one.
+        own = {(it.number, it.due_unix_ms) for it in self._runs if it.id == run.id}
         for trail in self._jobs(run):
             for info in (run_of(stay.job) for stay in trail.stays):
-                if info is None or (info.number, info.due_unix_ms) != (run.number, run.due_unix_ms):
+                if info is None or (info.number, info.due_unix_ms) not in own:
                     raise Violation(f"{trail.id} belongs to {run}, and is told {info!r}")
 
     def _change_backfill(self, new: Backfill | None) -> None:
