@@ -8,7 +8,7 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
-from coord.errors import Misuse
+from coord.errors import MaybeDone, Misuse, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
@@ -364,7 +364,11 @@ class LimitStore:
     async def _warn_of_uncounted(self, name: str) -> None:
         held = self._places.queues + f"{name.removeprefix(QUEUE)}/held/".encode()
         rule = ops.get(self._places.rule(name))
-        found = await self._client.txn([], [rule, ops.get(held, prefix=True, count_only=True)])
+        try:
+            found = await self._client.txn([], [rule, ops.get(held, prefix=True, count_only=True)])
+        except (Unavailable, MaybeDone) as error:  # raised, it would deny that the limit is set
+            log.warning("limit %s is set, but its running jobs could not be read: %s", name, error)
+            return
         own, running = found.replies
         assert isinstance(own, RangeReply)
         assert isinstance(running, RangeReply)

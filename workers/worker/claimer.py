@@ -32,9 +32,7 @@ from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
 CLAIM_MAX = 512
-LINGER_S = (
-    0.01  # how long the claim after instant jobs waits for their verdicts, to leave with them
-)
+LINGER_S = 0.01  # how long the claim after instant jobs waits to leave with their verdicts
 RETRY_S = 0.2
 SETTLE_S = 1.0  # how long a stopping worker waits to learn what its last claim has taken
 RECENT_MAX = 64  # queues of patterns that the registry names

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.errors import Misuse
+from coord.errors import Misuse, Unavailable
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
@@ -116,3 +116,20 @@ async def test_the_first_limit_of_a_queue_warns_of_the_running_jobs(
     caplog.clear()
     await _store(world).set("queue.q", Rule(concurrency=2))
     assert not caplog.text
+
+
+@in_loop
+async def test_an_outage_after_a_limit_is_set_is_no_failure(monkeypatch, caplog):
+    world = JobWorld()
+    txn = world.client.txn
+
+    async def only_writes(compare=(), success=(), failure=()):
+        if not failure:
+            raise Unavailable("no leader")
+        return await txn(compare, success, failure)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(world.client, "txn", only_writes)
+        await _store(world).set("queue.q", Rule(concurrency=1))
+    assert "limit queue.q is set, but" in caplog.text
+    assert (await _store(world).show("queue.q")).rule == Rule(concurrency=1)
