@@ -163,6 +163,8 @@ class Catalog:
         args: Mapping[str, object],
         changes: Mapping[str, Any],
         unseen: Collection[str] = (),
+        *,
+        has_options: bool = False,
     ) -> Call[Any]:
         """Return a call with the declared options.
 
@@ -171,6 +173,7 @@ class Catalog:
             args: its arguments, in plain form.
             changes: options that replace declared ones.
             unseen: the names of further arguments, whose values are not known here.
+            has_options: whether `changes` are all options that the caller will use.
 
         Raises:
             BadArguments: no known version of the function takes these arguments.
@@ -183,7 +186,7 @@ class Catalog:
             self._check_digits(name, found, arg, value, value)
         self._warn_of_ignored(name, args)
         why = "this user may not read it" if self.is_hidden else "no worker has declared it yet"
-        unknown = f"{why}, so it gets default options and is not checked"
+        unknown = f"{why}, so it {'' if has_options else 'gets default options and '}is not checked"
         if warning := unknown if found is None else found.warning(args):
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
         options = (found.options if found else JobOptions()).changed(changes)

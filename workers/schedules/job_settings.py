@@ -61,7 +61,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         job, options = old, JobOptions(**changes)
     else:
         _check_templates_can_follow(old, declared, settings, catalog)
-        call = catalog.call(name, args, changes, unread)
+        call = catalog.call(name, args, changes, unread, has_options=name == old.name)
         stored = _stored_args(old, name, given, catalog)
         job, options = replace(old, name=name, args=stored, checked=call.checked), call.options
     made = new_job(name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0).job
