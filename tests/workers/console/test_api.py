@@ -92,7 +92,7 @@ def test_parked_jobs_are_a_demand_for_one_worker(browser: Browser) -> None:
 def test_jobs_that_match_are_cancelled_and_deleted(browser: Browser) -> None:
     enqueue(browser, *(Job("send") for _ in range(3)), Job("keep"))
     done = browser.post("/api/jobs/cancel", match={"queue": ["mail"], "name": "send"})
-    assert done == {"done": 3, "refused": [], "after": ""}
+    assert done == {"done": 3, "refused": [], "warnings": [], "after": ""}
     gone = browser.post("/api/jobs/delete", match={"state": ["cancelled"]})
     assert gone["done"] == 3
     assert [job["name"] for job in browser.get("/api/jobs")["jobs"]] == ["keep"]

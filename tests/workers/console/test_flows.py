@@ -82,6 +82,18 @@ def test_a_suspension_is_resolved(browser: Browser) -> None:
     assert (view.found.state, view.records["@resolved.1"].note) == (State.READY, "new")
 
 
+@pytest.mark.parametrize("status", [Status.WAITING, Status.DONE])
+def test_a_delete_names_the_jobs_whose_undos_have_not_run(browser: Browser, status: Status) -> None:
+    paid = waiting(browser, {}, "@undo.refund#1", Record(Kind.UNDO, status))
+    free = waiting(browser, {}, "charge#1", Record(Kind.STEP, Status.DONE))
+    path = "/api/v1/bulk/jobs/delete"
+    kept = browser.post(path, ids=[paid], only_dead=True)
+    assert (kept["done"], kept["warnings"]) == (0, [])
+    deleted = browser.post(path, ids=[paid, free])
+    warning = f"the planned undos of job {paid} have not run, and no longer can"
+    assert (deleted["done"], deleted["warnings"]) == (2, [warning] * (status is Status.WAITING))
+
+
 def test_values_for_an_encrypted_job_are_encrypted_or_refused(browser: Browser) -> None:
     app = App(codecs=[Encryption({1: base64.b64encode(bytes(range(32))).decode()})])
     app.job(name="order")(lambda customer: None)

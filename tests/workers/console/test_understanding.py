@@ -48,7 +48,7 @@ def test_each_kind_of_error_has_its_true_number_and_is_retried_or_discarded(brow
     assert len(browser.get(f"/api/jobs?error={expired['id']}&order=newest")["jobs"]) == 40
     first = browser.post(f"/api/errors/{timeouts['id']}/retry")
     last = browser.post(f"/api/errors/{timeouts['id']}/retry", after=first["after"])
-    assert (first["done"], last) == (256, {"done": 44, "refused": [], "after": ""})
+    assert (first["done"], last) == (256, {"done": 44, "refused": [], "warnings": [], "after": ""})
     assert browser.post(f"/api/errors/{expired['id']}/discard")["done"] == 40
     assert browser.get("/api/errors")["groups"] == []
     assert browser.get("/api/queues/mail")["counts"]["ready"] == 300

@@ -21,6 +21,7 @@ from coord.workers.console.responses import (
     event_stream,
     server_event,
 )
+from coord.workers.flows.undos import with_pending_undos
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
@@ -32,6 +33,7 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.lookup import JobStatus, find, find_all, find_surely
 from coord.workers.jobs.newest import SearchPage, search_newest
 from coord.workers.jobs.purge import CHUNK_JOBS
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.search import search
 from coord.workers.jobs.secret_patterns import hide_url_secrets
@@ -66,7 +68,7 @@ JOB_ROW = {
     **{"attempts_max": int | None, "tags": list[str], "args": str, "signals": list[str]},
     **{"created_unix_ms": int, "due_unix_ms": int, "ended_unix_ms": int, "why": str},
 }
-CHANGED = {"done": int, "refused": [{"id": str, "error": str}], "after": str}
+CHANGED = {"done": int, "refused": [{"id": str, "error": str}], "warnings": list[str], "after": str}
 _DETAILS = {
     **{"id": str, "state": str, "job": JsonObject | None, "ending": JsonObject | None},
     **{"attempts": list[JsonObject], "progress": JsonObject | None, "started_unix_ms": int},
@@ -263,17 +265,21 @@ async def change_jobs(
     *,
     only_dead: bool = False,
 ) -> dict[str, Any]:
-    """Change jobs; return how many are `done`, and the `refused` ones with the reasons.
+    """Change jobs; return how many are `done`, the `refused` ones with reasons, and `warnings`.
 
     Raises:
         Refused: no job was changed, and a log-in or a permission is missing.
     """
+    warnings: list[str] = []
 
     async def change_one(job_id: JobId) -> Refused | None:
         try:
+            skips_undos = action == "delete" and await _has_pending_undos(console, job_id)
             await _change_job(console, action, job_id, reason, only_dead)
         except Refused as error:
             return error
+        if skips_undos:
+            warnings.append(f"the planned undos of job {job_id} have not run, and no longer can")
         return None
 
     errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
@@ -281,7 +287,16 @@ async def change_jobs(
     denied = [why for why in errors.values() if why and why.code in ACCESS_STATUS]
     if denied and len(refused) == len(errors):
         raise denied[0]
-    return {"done": len(errors) - len(refused), "refused": refused}
+    return {"done": len(errors) - len(refused), "refused": refused, "warnings": sorted(warnings)}
+
+
+async def _has_pending_undos(console: Console, job_id: JobId) -> bool:
+    with if_permitted():
+        unfinished = {*WAITING, State.DEAD}
+        return bool(
+            await with_pending_undos(console.jobs.site, job_id.queue, unfinished, job_id.item)
+        )
+    return False
 
 
 async def _change_job(
