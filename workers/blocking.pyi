@@ -475,6 +475,7 @@ class ScheduleStore:
         revision: int | None = ...,
         again: bool = ...,
         removed: Collection[str] | None = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
     def backfill(

@@ -4,9 +4,10 @@ A backfill is one key, which the steward advances in the transaction that starts
 """
 
 import logging
-from collections.abc import Collection, Mapping, Sequence, Sized
+from collections.abc import Callable, Collection, Mapping, Sequence, Sized
 from contextlib import suppress
 from datetime import date, datetime
+from functools import partial
 from itertools import islice
 from typing import Any, TypeAlias, cast
 
@@ -355,7 +356,12 @@ async def _holes(
     return [each for each in records if each.state in wanted]
 
 
-async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:
+async def start_backfill(
+    desk: EditContext,
+    name: str,
+    request: BackfillRequest,
+    warn: Callable[[str], object] | None = None,
+) -> list[int]:
     """Store a backfill for the steward, and return its due times."""
     key, user = desk.places.backfill(name), await user_of(desk.client)
     for _ in range(TRIES_MAX):
@@ -384,7 +390,8 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
         if (await desk.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
             is_any_new = not all(each and each.continues for each in times.values())
             if request.failed and is_any_new and known.schedule.pipeline is not None:
-                log.warning("schedule %s: %s", name, starting_anew(again=request.again))
+                warn = warn or partial(log.warning, "schedule %s: %s", name)
+                warn(starting_anew(again=request.again))
             return list(times)
     raise Contended
 

@@ -572,6 +572,7 @@ class ScheduleStore:
         revision: int | None = None,
         again: bool = False,
         removed: Collection[str] | None = None,
+        warn: Callable[[str], object] | None = None,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
@@ -584,13 +585,14 @@ class ScheduleStore:
             last: the last one, which is included; None for now.
             failed: only due times whose last run has failed, was cancelled or has expired. Each
                 gets the parameters that were given for that run, and then `params`. A pipeline
-                without recorded steps starts anew with all its jobs, which is logged as a warning.
+                without recorded steps starts anew with all its jobs, which causes a warning.
             missing: only those that never had a run; together with `failed`, both kinds.
             max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
                 allows overlap.
             params: values for some of the schedule's parameters.
             by: who requests it.
             again, removed: as for `run`. One refused due time refuses the whole backfill.
+            warn: gets the warnings, which are otherwise logged.
 
         Returns:
             The due times, in the schedule's zone. If there is none, no backfill is started.
@@ -608,7 +610,7 @@ class ScheduleStore:
         request = BackfillRequest(
             *period, failed, missing, max_running, params or {}, by, revision, again, removed
         )
-        times = await manual_runs.start_backfill(self._desk, name, request)
+        times = await manual_runs.start_backfill(self._desk, name, request, warn)
         return tuple(local_time(due, zone) for due in times)
 
     @recorded("schedule", is_rare=True)

@@ -137,31 +137,39 @@ async def start_backfill(
     request: Request, name: Name, body: NewBackfill, idempotency_key: IdempotencyKey = ""
 ) -> StartedBackfill:
     """Run a schedule for the due times of a past period, oldest first."""
+    warnings = rounding_warnings(request)
+    start = partial(_start, request, name, body, warnings)
     if not idempotency_key:
-        return StartedBackfill(len(await _start(request, name, body)), rounding_warnings(request))
+        return StartedBackfill(len(await start()), warnings)
     keys = console_of(request).schedules.places
     receipts = receipts_of(request, idempotency_key, body, keys.receipts_of(name))
-    receipt = await receipts.once(keys.backfill(name), partial(_start, request, name, body), _total)
-    return StartedBackfill(int(receipt.value) if receipt else 0, rounding_warnings(request))
+    receipt = await receipts.once(keys.backfill(name), start, _total)
+    return StartedBackfill(int(receipt.value) if receipt else 0, warnings)
 
 
 @adapter("POST /schedules/{name}/backfill")
 async def start_or_plan(request: Request, name: Name, body: BackfillBody) -> JsonObject:
     """Start or plan a backfill; return its due times."""
+    warnings = rounding_warnings(request)
     if body.dry_run:
         dues = (await plan_backfill.handler(request, name, body)).dues
     else:
-        dues = await _start(request, name, body)
+        dues = await _start(request, name, body, warnings)
     shown = {"dues": [due.isoformat() for due in dues], "text": ", ".join(due_lines(dues))}
-    return {"name": name, **shown, "warnings": rounding_warnings(request)}
+    return {"name": name, **shown, "warnings": warnings}
 
 
 async def _start(
-    request: Request, name: str, body: NewBackfill, client: JobClient | None = None
+    request: Request,
+    name: str,
+    body: NewBackfill,
+    warnings: list[str],
+    client: JobClient | None = None,
 ) -> tuple[datetime, ...]:
     options = {each: getattr(body, each) for each in NewBackfill.__struct_fields__}
     store = schedules_with_app(request, client)
-    return await store.start_backfill(name, **options, by=console_of(request).user)
+    user = console_of(request).user
+    return await store.start_backfill(name, **options, by=user, warn=warnings.append)
 
 
 def _total(backfill: bytes) -> bytes:

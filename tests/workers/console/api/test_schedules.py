@@ -29,6 +29,23 @@ def waiting(browser):
     return browser.call(partial(browser.jobs.counts, "default"))[State.READY]
 
 
+@pytest.mark.parametrize("how", ["plain", "keyed", "old route"])
+def test_a_backfill_of_failed_pipelines_says_that_good_jobs_run_again(browser, how):
+    pipeline = {"name": "n", "stages": [{"name": "a", "jobs": [{"name": "f"}]}]}
+    browser.post(AT, name="n", settings={"pipeline": pipeline, "cron": "0 9 * * *"})
+    path = f"{'/api/schedules' if how == 'old route' else AT}/n/backfill"
+    post = partial(keyed, browser, path, "k") if how == "keyed" else partial(browser.post, path)
+    (warning,) = post(first="2025-12-20", last="2025-12-21", failed=True, missing=True)["warnings"]
+    assert "repeats its jobs that have succeeded" in warning
+
+
+def test_only_a_schedule_that_gets_default_options_is_warned_of_them(browser):
+    (created,) = create(browser, "n", args={"text": "a"}, queue="push")["warnings"]
+    assert "gets default options and is not checked" in created
+    (edited,) = browser.post(f"{AT}/n/edit", settings={"args": {"text": "b"}})["warnings"]
+    assert "so it is not checked" in edited
+
+
 def test_the_list_has_search_pages_and_the_last_run(browser):
     for name in ("a-Offer", "b-offer", "c-news", "d-offer"):
         create(browser, name, paused=name == "d-offer")
