@@ -309,6 +309,7 @@ class PipelineStore:
         stage: str = ...,
         *,
         again: bool = ...,
+        overlap: bool = ...,
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
     ) -> tuple[StageRetry, ...]:

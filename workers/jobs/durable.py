@@ -34,6 +34,8 @@ STATES, STREAM_ENDS = "state/", "stream/"  # likewise
 UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
 AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a durable function
 STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
+# Said wherever repeating recorded steps is offered: people would rely on their idempotency keys.
+WITH_NEW_KEYS = "with new values of flow.key"
 REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry
 from coord.workers.gates.conditions import Ended, leaves
+from coord.workers.jobs.durable import WITH_NEW_KEYS
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, Cursor, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.start import first_run
@@ -111,12 +112,9 @@ def plan_retry(
     def decided(name: str) -> StageRetry:
         if name in anew and name in opened:
             return StageRetry(name, "redo", anew[name])
-        if name in anew or name in going_on:
-            return StageRetry(name, "continue" if name in opened else "start")
-        if count := left.failures.get(name):
-            why = f"{count} of its jobs have failed and stay so; --stage {name} retries them"
-            return StageRetry(name, "keep", why)
-        return StageRetry(name, "keep")
+        if name not in anew and name not in going_on:
+            return _kept(name, left)
+        return _continued(name, left) if name in opened else StageRetry(name, "start")
 
     return tuple(map(decided, stages))
 
@@ -170,6 +168,18 @@ def later_than(spec: Pipeline, stage: str) -> set[str]:
     return found
 
 
+def _kept(name: str, left: Leftovers) -> StageRetry:
+    count = left.failures.get(name)
+    why = f"{count} of its jobs have failed and stay so; --stage {name} retries them"
+    return StageRetry(name, "keep", why if count else "")
+
+
+def _continued(name: str, left: Leftovers) -> StageRetry:
+    count = len(left.lost.get(name, ()))
+    why = f"{count} of its jobs have lost their journals and begin anew, {WITH_NEW_KEYS}"
+    return StageRetry(name, "continue", why if count else "")
+
+
 def _repeats_steps(
     spec: Pipeline, name: str, anew: Mapping[str, str], *, is_avoidable: bool
 ) -> Refused:
@@ -184,8 +194,9 @@ def _repeats_steps(
     )
     return Refused(
         f"stage {name} would have to run anew, because {anew[name]}{root}, and its durable "
-        f"functions would repeat their recorded steps.{safe if is_avoidable else ''} If repeating "
-        f"them is safe, ask for it with --stage {first} --again (again=True)"
+        f"functions would repeat their recorded steps, {WITH_NEW_KEYS}."
+        f"{safe if is_avoidable else ''} If repeating them is safe, ask for it with "
+        f"--stage {first} --again (again=True)"
     )
 
 
@@ -198,8 +209,8 @@ def _check_journals(continued: Collection[str], left: Leftovers) -> None:
     more = f" and {len(jobs) - 3} more" if len(jobs) > 3 else ""
     raise Refused(
         f"an older version has deleted the journals of stopped jobs of stage {name}, so they would "
-        f"repeat their steps: {', '.join(jobs[:3])}{more}. If that is safe, give --again without "
-        "--stage (again=True); all other jobs keep their results and journals"
+        f"repeat their steps, {WITH_NEW_KEYS}: {', '.join(jobs[:3])}{more}. If that is safe, give "
+        "--again without --stage (again=True); all other jobs keep their results and journals"
     )
 
 

@@ -12,6 +12,7 @@ from coord.errors import Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.durable import WITH_NEW_KEYS
 from coord.workers.jobs.functions import decode_functions, last_functions_key
 from coord.workers.jobs.intervals import Fired, read_fired
 from coord.workers.jobs.job import JobId
@@ -73,8 +74,9 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
         if noted.get(each.number) or await found_steps(site, each.job_id):
             raise Refused(
                 f"{run.info} has had another run since, {each.job_id}, and this one might repeat "
-                "the steps that durable functions have recorded there. If that is safe, ask for it "
-                f"with --stage {next(iter(run.causes or run.stages))} --again (again=True)"
+                f"the steps that durable functions have recorded there, {WITH_NEW_KEYS}. If that "
+                f"is safe, ask for it with --stage {next(iter(run.causes or run.stages))} --again "
+                "(again=True)"
             )
     if not later or not await _is_any_durable(site):
         return

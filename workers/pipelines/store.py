@@ -296,12 +296,18 @@ class PipelineStore:
         stage: str = "",
         *,
         again: bool = False,
+        overlap: bool = False,
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
     ) -> tuple[StageRetry, ...]:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
         request = RetryRequest(stage, again, stage_names(removed))
-        return (await self._prepare_retry(pipeline, request, definition)).plan
+        retry = await self._prepare_retry(pipeline, request, definition)
+        if (run := retry.run).schedule and not (run.may_overlap or overlap):
+            standing = self.places.space.standing(run.schedule)
+            for other in (await self.site.client.get(standing, prefix=True, limit=1)).kvs:
+                raise NotEnded(run.schedule, other.key.removeprefix(standing).decode())
+        return retry.plan
 
     @recorded("pipeline", is_rare=True)
     async def retry(
@@ -323,6 +329,7 @@ class PipelineStore:
             again: delete the results of `stage` and of all stages that follow from it, and run them
                 anew with all their jobs. A warning is logged if unique keys would drop spawns.
                 Without `stage`, it only lets durable jobs begin anew whose journals 0.4.0 deleted.
+                Steps that are repeated get new values of `flow.key`.
             overlap: continue even beside another run of its schedule.
             removed: the stages whose output clean-ups have deleted, beside those in `removes`; they
                 run anew if they may be needed. An empty list says that nothing deleted is needed.
@@ -345,7 +352,7 @@ class PipelineStore:
                 await self._warn_of_unique_keys(pipeline, retry.ended, retry.after)
             if await self._reopen(pipeline, retry, overlap=overlap):
                 for each in retry.plan:
-                    if each.action == "keep" and each.why:
+                    if each.action != "redo" and each.why:
                         log.warning("stage %s: %s", each.stage, each.why)
                 return
         raise Contended

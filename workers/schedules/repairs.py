@@ -17,6 +17,7 @@ from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import readable_params
 from coord.workers.errors import NothingToRetry, PipelineRuns, UnknownPipeline
+from coord.workers.jobs.durable import WITH_NEW_KEYS
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.intervals import Cause, Fired, Interval, last_runs
 from coord.workers.jobs.job import JobId
@@ -288,13 +289,14 @@ def _failed_params(
 def _repeats(last: IntervalRecord, way_out: str) -> Refused:
     return Refused(
         f"a new run for {iso(last.due_unix_ms, last.zone)} would repeat steps that durable "
-        f"functions have recorded. {way_out}. To repeat the whole run instead, give this "
-        "request --again (again=True)"
+        f"functions have recorded, {WITH_NEW_KEYS}. {way_out}. To repeat the whole run instead, "
+        "give this request --again (again=True)"
     )
 
 
 def _might_repeat(last: IntervalRecord, why: str) -> Refused:
     return Refused(
         f"a new run for {iso(last.due_unix_ms, last.zone)} might repeat steps of durable "
-        f"functions. {why}. If that is safe, give this request --again (again=True)"
+        f"functions, {WITH_NEW_KEYS}. {why}. If that is safe, give this request --again "
+        "(again=True)"
     )

@@ -223,7 +223,9 @@ async def retry(
     """Continue a failed or cancelled pipeline, and redo what follows from that.
 
     Dead, cancelled and expired jobs run again, and so do the stages that have used the results of
-    their stage. With --again, the successful jobs of --stage are repeated too.
+    their stage. With --again, the successful jobs of --stage are repeated too. Without
+    --stage, it lets durable functions begin anew whose journals 0.4.0 has deleted. Either way,
+    repeated steps get new values of flow.key, so other systems do not recognise them.
 
     \b
     Example:
@@ -231,14 +233,14 @@ async def retry(
         coord pipeline retry ID --stage parse --dry-run
         coord pipeline retry ID --stage load --again
     """
-    asked: dict[str, Any] = {"again": again, "removed": removed_stages(options)}
+    asked = {"again": again, "overlap": options["overlap"], "removed": removed_stages(options)}
     if options["definition"]:
         async with using_catalog(store.client, store.places, checks=True) as catalog:
             asked["definition"] = find_pipeline(options["definition"], catalog)
     pipelines = _pipelines(store)
     plan = await pipelines.plan_retry(id_, stage, **asked)
     if not options["dry_run"]:
-        await pipelines.retry(id_, stage, overlap=options["overlap"], **asked)
+        await pipelines.retry(id_, stage, **asked)
     if form is Format.JSON:
         print_json({"id": id_, "stages": as_json(plan)})
     elif options["dry_run"]:

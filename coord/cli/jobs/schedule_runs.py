@@ -12,6 +12,7 @@ from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.jobs.schedule_store import this_person, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.app.json_form import as_json
+from coord.workers.jobs.durable import WITH_NEW_KEYS
 from coord.workers.jobs.run_info import due_text
 from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.manual_runs import starting_anew
@@ -33,7 +34,7 @@ ASK_FROM = 100  # due times of a backfill without confirmation
 _AGAIN = click.option(
     "--again",
     is_flag=True,
-    help="Start anew, even if that repeats recorded steps of durable functions.",
+    help=f"Start anew, even if that repeats recorded steps of durable functions, {WITH_NEW_KEYS}.",
 )
 
 

@@ -249,7 +249,9 @@ def test_what_was_made_from_an_ignored_failure_is_made_again(kit: Kit) -> None:
 def test_a_retry_repeats_recorded_steps_only_on_request(kit: Kit) -> None:
     billing = Stage("bill", listed(bill.call("ann", 1)), after=("load",))
     made = night(kit, making("load", "a", on_failure="continue"), billing, fails="a")
-    with pytest.raises(Refused, match=r"stage bill .* repeat their recorded steps"):
+    with pytest.raises(
+        Refused, match=r"stage bill .* repeat their recorded steps, with new values"
+    ):
         kit.pipelines.retry(made, "load")
     retry(kit, made, "load", again=True)
 

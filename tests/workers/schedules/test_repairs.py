@@ -182,7 +182,7 @@ def test_a_continued_run_is_answered_with_its_id(kit: Kit, key: str | None) -> N
 
 @every_way
 def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
-    kit: Kit, repair: Repair
+    kit: Kit, repair: Repair, caplog: pytest.LogCaptureFixture
 ) -> None:
     stages = Stage("bill", listed(bill_slowly.call())), Stage("load", listed(load.call()))
     app.schedule("s", "0 1 * * *", Pipeline("p", stages))
@@ -191,9 +191,12 @@ def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
     assert app.pipelines.plan_retry(failed)[0].action == "continue"
     assert kit.client.delete("coord/flow/", prefix=True).deleted  # as 0.4.0 does at a stop
     for attempt in (repair, lambda: app.pipelines.retry(failed)):
-        with pytest.raises(Refused, match=r"deleted the journals .* stage bill.*without --stage"):
+        with pytest.raises(Refused, match=r"the journals .* bill.*flow\.key.*without --stage"):
             attempt()
+    anew = "1 of its jobs have lost their journals and begin anew, with new values of flow.key"
+    assert app.pipelines.plan_retry(failed, again=True)[0].why == anew
     app.pipelines.retry(failed, again=True)
+    assert anew in caplog.text
     kit.advance(hours=2)
     assert sorted(effects) == ["charge 1", "load 1"]
 
@@ -222,6 +225,10 @@ def test_runs_that_change_while_the_backfill_waits_are_left_out(kit: Kit) -> Non
     declare(Stage("hold", listed(load.call("hold")), after=("load",), gate=Signal("go")))
     backfill()
     kit.run()
+    for refused in (app.pipelines.plan_retry, app.pipelines.retry):
+        with pytest.raises(NotEnded):
+            refused(retried.id)
+    assert app.pipelines.plan_retry(retried.id, overlap=True)
     app.pipelines.retry(retried.id, overlap=True)
     app.pipelines.remove(deleted.id)
     for _ in range(2):
@@ -433,7 +440,7 @@ def test_a_run_and_a_backfill_that_are_asked_for_at_once_charge_once(
         return found
 
     monkeypatch.setattr(Repairs, "next_run", overtaken)
-    with pytest.raises(Refused, match="repeat steps"):
+    with pytest.raises(Refused, match=r"repeat steps.* new values of flow\.key"):
         slow(app.schedules)
     kit.run()
     assert effects == ["charge 30", "load 30"]

@@ -238,7 +238,7 @@ function details(data, stage, refresh) {
           retry(
             `Run ${stage.name} anew`,
             { again: true },
-            `Run ${stage.name} and the stages after it anew? Their results are deleted, and successful jobs are repeated.`,
+            `Run ${stage.name} and the stages after it anew? Their results are deleted, and successful jobs are repeated. Steps of durable functions get new keys.`,
           ),
       ),
   ];

@@ -26,7 +26,12 @@ const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_un
 
 function againButton(schedule, run, refresh) {
   const anew = h("input", { type: "checkbox", name: "again" });
-  const offer = h("label", { class: "choice" }, anew, "Start anew, even if that repeats steps of durable functions");
+  const offer = h(
+    "label",
+    { class: "choice" },
+    anew,
+    "Start anew, even if that repeats steps of durable functions under new keys",
+  );
   const body = () => {
     anew.checked = false; // an earlier question may have been declined
     return {
