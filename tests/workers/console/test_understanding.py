@@ -254,7 +254,8 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
         await pipelines.wait(run, 30)
         return run
 
-    with serving(endpoints, tmp_path, space="told/") as served, running_worker(endpoints, "told/"):
+    space = "understood/"  # of its own: what a worker declares outlasts it
+    with serving(endpoints, tmp_path, space=space) as served, running_worker(endpoints, space):
         page.open(f"{served.address}/pipelines/{served.do(approve)}")
         page.wait_for(".details", "ann")
         page.open(f"{served.address}/functions/send")
