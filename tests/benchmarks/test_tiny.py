@@ -1,27 +1,22 @@
 """Every benchmark still runs, and prints its figures. How large they are is not judged."""
 
-import os
 import re
 import shlex
 import shutil
-import subprocess
 import sys
-from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
-import psutil
 import pytest
 
 from coord.testing.local_cluster import free_base_port
 from tests import databases
+from tests.benchmarks.running import PATIENCE_S, ROOT, outcome_of
 from tests.benchmarks.tiny_runs import NOT_RUN, RUNS, Run
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
-ROOT = Path(__file__).resolve().parents[2]
 FIGURE = r"-?\d[\d,.]*"
-PATIENCE_S = 280
 
 
 def is_installed(need: str) -> bool:
@@ -41,28 +36,6 @@ def command_of(run: Run, folder: Path) -> list[str]:
     if run.constants:
         program = ["tests.benchmarks.shrunk", *program, repr(run.constants)]
     return [sys.executable, "-m", *program, *arguments]
-
-
-def outcome_of(command: list[str], folder: Path) -> tuple[int, str]:
-    """Return the exit code and the output; a benchmark that hangs is killed with its servers."""
-    log = folder / "output"
-    environment = {name: text for name, text in os.environ.items() if not name.startswith("COORD_")}
-    environment |= {"COORD_HOME": str(folder / "home"), "PYTHONUNBUFFERED": "1"}
-    environment["COORD_BENCH_REDIS_PORT"] = str(free_base_port(1) + 11)
-    with (
-        log.open("wb") as file,
-        subprocess.Popen(command, cwd=ROOT, env=environment, stdout=file, stderr=file) as process,
-    ):
-        try:
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(PATIENCE_S)
-        finally:
-            if process.poll() is None:
-                for child in psutil.Process(process.pid).children(recursive=True):
-                    with suppress(psutil.NoSuchProcess):
-                        child.kill()
-                process.kill()
-    return process.returncode, log.read_text(errors="replace")
 
 
 @pytest.mark.timeout(PATIENCE_S + 20)
