@@ -303,10 +303,10 @@ class PipelineStore:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
         request = RetryRequest(stage, again, stage_names(removed))
         retry = await self._prepare_retry(pipeline, request, definition)
-        if (run := retry.run).schedule and not (run.may_overlap or overlap):
-            standing = self.places.space.standing(run.schedule)
+        if _is_exclusive(retry.run) and not overlap:
+            standing = self.places.space.standing(retry.run.schedule)
             for other in (await self.site.client.get(standing, prefix=True, limit=1)).kvs:
-                raise NotEnded(run.schedule, other.key.removeprefix(standing).decode())
+                raise self._not_ended(retry.run, other)
         return retry.plan
 
     @recorded("pipeline", is_rare=True)
@@ -389,7 +389,7 @@ class PipelineStore:
         ended, run, move = retry.ended, retry.run, retry.reopening(self.places)
         standing, guards = self.places.space.standing(run.schedule), list(move.compare)
         steps = [*move.ops, *record_outcome(self.places.space, run.info, pipeline, None)]
-        if run.schedule and not run.may_overlap:
+        if _is_exclusive(run):
             steps.append(ops.put(standing + pipeline.encode()))
             guards += [] if overlap else [ops.missing(standing, prefix=True)]
         reads = [ops.get(ended.key), ops.get(standing, prefix=True, limit=1)]
@@ -397,8 +397,12 @@ class PipelineStore:
         if not reply.succeeded:
             current, other = map(only, reply.replies)
             if current == ended and other is not None:
-                raise NotEnded(run.schedule, other.key.removeprefix(standing).decode())
+                raise self._not_ended(run, other)
         return reply.succeeded
+
+    def _not_ended(self, run: Run, other: KeyValue) -> NotEnded:
+        standing = self.places.space.standing(run.schedule)
+        return NotEnded(run.schedule, other.key.removeprefix(standing).decode())
 
     @recorded("pipeline")
     async def remove(self, pipeline: str) -> None:
@@ -476,6 +480,11 @@ def stage_names(given: Collection[str] | None) -> tuple[str, ...] | None:
     if given is None:
         return None
     return (given,) if isinstance(given, str) else tuple(sorted(given))
+
+
+def _is_exclusive(run: Run) -> bool:
+    """Tell whether no other run of its schedule may be active beside it."""
+    return bool(run.schedule) and not run.may_overlap
 
 
 def _checked(pipeline: str) -> str:

@@ -190,8 +190,9 @@ def test_a_journal_that_an_older_version_deleted_is_not_taken_for_an_empty_one(
     failed = app.schedules.runs("s")[0].id
     assert app.pipelines.plan_retry(failed)[0].action == "continue"
     assert kit.client.delete("coord/flow/", prefix=True).deleted  # as 0.4.0 does at a stop
+    why = r"deleted the journals .* stage bill.*flow\.key.*without --stage"
     for attempt in (repair, lambda: app.pipelines.retry(failed)):
-        with pytest.raises(Refused, match=r"the journals .* bill.*flow\.key.*without --stage"):
+        with pytest.raises(Refused, match=why):
             attempt()
     anew = "1 of its jobs have lost their journals and begin anew, with new values of flow.key"
     assert app.pipelines.plan_retry(failed, again=True)[0].why == anew
