@@ -218,11 +218,26 @@ class JobStore:
         """Stop workers from claiming jobs of a queue until it is resumed; running jobs continue."""
     def resume(self, queue: str) -> bool:
         """Let workers claim again, unless the queue is also closed for another reason."""
-    def purge(self, queue: str, state: State, *, until_revision: int = ...) -> int:
+    def purge(
+        self,
+        queue: str,
+        state: State,
+        *,
+        until_revision: int = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> int:
         """Remove all jobs of one state from a queue."""
-    def purge_waiting(self, queue: str, *, until_revision: int = ...) -> int:
+    def purge_waiting(
+        self, queue: str, *, until_revision: int = ..., warn: Callable[[str], object] | None = ...
+    ) -> int:
         """Cancel the ready, later and parked jobs of a queue as `purge` does."""
-    def delete(self, job_id: JobId | str, *, only_dead: bool = ...) -> None:
+    def delete(
+        self,
+        job_id: JobId | str,
+        *,
+        only_dead: bool = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> None:
         """Remove one job as `purge` does."""
 
 class LimitStore:

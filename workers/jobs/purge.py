@@ -4,7 +4,9 @@ Each transaction handles many jobs, each in a nested transaction with its own co
 has changed its state meanwhile is skipped.
 """
 
+import logging
 from collections.abc import Callable, Sequence
+from typing import TypeAlias
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
@@ -20,23 +22,29 @@ from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, purge_dead, retract_left
+from coord.workers.jobs.undos import skipped_by_removal
 
+log = logging.getLogger("coord.workers")
+
+Warn: TypeAlias = Callable[[str], object] | None
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 REASON = "purged"
 NOT_UNDONE = "warning: if it has planned undos, they have not run; only a cancellation runs them"
 
 
-async def purge(site: Site, queue: str, state: State, until_revision: int = 0) -> int:
+async def purge(
+    site: Site, queue: str, state: State, until_revision: int = 0, warn: Warn = None
+) -> int:
     """Remove the jobs of one state from a queue; see `JobStore.purge`."""
     if state is State.HELD:
         detail = "cancel running jobs instead"
         raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
     return await _sweep(
-        site, queue, state, lambda found: not 0 < until_revision < found.kv.mod_revision
+        site, queue, state, lambda found: not 0 < until_revision < found.kv.mod_revision, warn
     )
 
 
-async def purge_waiting(site: Site, queue: str, until_revision: int = 0) -> int:
+async def purge_waiting(site: Site, queue: str, until_revision: int = 0, warn: Warn = None) -> int:
     """Cancel the jobs of a queue that wait in any state; see `JobStore.purge_waiting`.
 
     The purge itself moves jobs: the end of one wakes its parent, or admits the next under a limit.
@@ -52,13 +60,13 @@ async def purge_waiting(site: Site, queue: str, until_revision: int = 0) -> int:
     # Ready jobs go last, or a worker could start the jobs that have waited for them.
     states = (State.LATER, State.PARKED, State.READY)
     gone = 0
-    while swept := sum([await _sweep(site, queue, state, is_meant) for state in states]):
+    while swept := sum([await _sweep(site, queue, state, is_meant, warn) for state in states]):
         gone += swept
     return gone
 
 
 async def _sweep(
-    site: Site, queue: str, state: State, is_meant: Callable[[JobStatus], bool]
+    site: Site, queue: str, state: State, is_meant: Callable[[JobStatus], bool], warn: Warn
 ) -> int:
     chunk: list[JobStatus] = []
     gone = 0
@@ -70,28 +78,38 @@ async def _sweep(
         if state is State.PARKED and found.job is not None:
             kinds.add(wanted_by(found.job).kind)
         if len(chunk) == CHUNK_JOBS:
-            gone += await drop(site, chunk)
+            gone += await drop(site, chunk, warn)
             chunk = []
-    gone += await drop(site, chunk) if chunk else 0
+    gone += await drop(site, chunk, warn) if chunk else 0
     for kind in sorted(kinds):
         move = retract_left(site.places.queue(queue), kind)
         await site.client.txn(move.compare, move.ops)
     return gone
 
 
-async def delete(site: Site, job_id: JobId, *, only_dead: bool = False) -> None:
+async def delete(site: Site, job_id: JobId, *, only_dead: bool = False, warn: Warn = None) -> None:
     """Remove one job; see `JobStore.delete`."""
     found = await find_surely(site, job_id)
     if only_dead and found.state is not State.DEAD:
         raise Refused(f"job {job_id} is no longer dead")
     if found.state is State.HELD:
         raise Refused("the job is running; cancel it first")
-    if not await drop(site, [found]):
+    if not await drop(site, [found], warn):
         raise Refused("the job has changed in the meantime; try again")
 
 
-async def drop(site: Site, chunk: Sequence[JobStatus]) -> int:
+async def drop(site: Site, chunk: Sequence[JobStatus], warn: Warn = None) -> int:
     """Remove at most 64 jobs as `purge` does; return how many were removed."""
+    skipped = await skipped_by_removal(site, chunk)  # first, as the journals go with the jobs
+    removed = await _drop(site, chunk)
+    for job_id in removed:
+        if job_id in skipped:
+            text = f"the planned undos of job {job_id} have not run, and no longer can"
+            (warn or log.warning)(text)
+    return len(removed)
+
+
+async def _drop(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
     for _ in range(TRIES_MAX):
         try:
             return await _drop_at_once(site, chunk)
@@ -104,14 +122,15 @@ async def drop(site: Site, chunk: Sequence[JobStatus]) -> int:
             # A durable function and one of its children cannot end in the same transaction.
             if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:
                 raise
-            return sum([await drop(site, [found]) for found in chunk])
+            return [job_id for found in chunk for job_id in await _drop(site, [found])]
     raise Contended
 
 
-async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> int:
+async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> list[JobId]:
     steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
     reply = await send(site.client, site.places, (), steps)
-    return sum(isinstance(each, TxnReply) and each.succeeded for each in reply.replies)
+    replies = zip(chunk, reply.replies, strict=True)
+    return [found.id for found, each in replies if isinstance(each, TxnReply) and each.succeeded]
 
 
 async def _dropping(site: Site, found: JobStatus) -> Move:

@@ -337,13 +337,21 @@ class JobStore:
         return await queues.resume(self.site, queue)
 
     @recorded("queue", is_rare=True)
-    async def purge(self, queue: str, state: State, *, until_revision: int = 0) -> int:
+    async def purge(
+        self,
+        queue: str,
+        state: State,
+        *,
+        until_revision: int = 0,
+        warn: Callable[[str], object] | None = None,
+    ) -> int:
         """Remove all jobs of one state from a queue.
 
         Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
         completely. A job that changes its state meanwhile is skipped, and with `until_revision`
         also one that has arrived or changed after that revision. Durable functions do not run
-        their undos; `cancel` them for that.
+        their undos; `cancel` them for that. A warning names each removed job that had planned any.
+        It is logged, or passed to `warn` if that is given.
 
         Returns:
             The number of removed jobs.
@@ -351,10 +359,12 @@ class JobStore:
         Raises:
             Misuse: the state is HELD; cancel running jobs instead.
         """
-        return await purge.purge(self.site, queue, state, until_revision)
+        return await purge.purge(self.site, queue, state, until_revision, warn)
 
     @recorded("queue", "purge", is_rare=True)
-    async def purge_waiting(self, queue: str, *, until_revision: int = 0) -> int:
+    async def purge_waiting(
+        self, queue: str, *, until_revision: int = 0, warn: Callable[[str], object] | None = None
+    ) -> int:
         """Cancel the ready, later and parked jobs of a queue as `purge` does.
 
         That includes jobs that move between these states during the call. New jobs stay, and so do
@@ -363,17 +373,23 @@ class JobStore:
         Returns:
             The number of cancelled jobs.
         """
-        return await purge.purge_waiting(self.site, queue, until_revision)
+        return await purge.purge_waiting(self.site, queue, until_revision, warn)
 
     @recorded("job")
-    async def delete(self, job_id: JobId | str, *, only_dead: bool = False) -> None:
+    async def delete(
+        self,
+        job_id: JobId | str,
+        *,
+        only_dead: bool = False,
+        warn: Callable[[str], object] | None = None,
+    ) -> None:
         """Remove one job as `purge` does.
 
         Raises:
             Refused: it is unknown or running, has changed meanwhile, or is not dead with
                 `only_dead`. Nothing was done.
         """
-        await purge.delete(self.site, _parsed(job_id), only_dead=only_dead)
+        await purge.delete(self.site, _parsed(job_id), only_dead=only_dead, warn=warn)
 
 
 def _parsed(job_id: JobId | str) -> JobId:

@@ -4,11 +4,11 @@ from collections.abc import Collection, Iterable
 
 import click
 
-from coord.workers.flows.undos import with_pending_undos
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
+from coord.workers.jobs.undos import with_pending_undos
 
 NAMED_MAX = 5
 

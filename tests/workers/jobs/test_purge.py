@@ -47,11 +47,11 @@ async def test_jobs_that_move_during_a_purge_go_and_newer_changes_stay(store, mo
     kept = [changed, await store.enqueue("q", Job("f"))]
     drop = purge.drop
 
-    async def interrupted(site, chunk):
+    async def interrupted(site, *rest):
         if len(kept) == 2:
             await store.wake(moving)
             kept.append(await store.enqueue("q", Job("f")))
-        return await drop(site, chunk)
+        return await drop(site, *rest)
 
     monkeypatch.setattr(purge, "drop", interrupted)
     assert await store.purge_waiting("q", until_revision=counted) == 2

@@ -21,7 +21,6 @@ from coord.workers.console.responses import (
     event_stream,
     server_event,
 )
-from coord.workers.flows.undos import with_pending_undos
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
@@ -33,7 +32,6 @@ from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.lookup import JobStatus, find, find_all, find_surely
 from coord.workers.jobs.newest import SearchPage, search_newest
 from coord.workers.jobs.purge import CHUNK_JOBS
-from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.search import search
 from coord.workers.jobs.secret_patterns import hide_url_secrets
@@ -274,12 +272,12 @@ async def change_jobs(
 
     async def change_one(job_id: JobId) -> Refused | None:
         try:
-            skips_undos = action == "delete" and await _has_pending_undos(console, job_id)
-            await _change_job(console, action, job_id, reason, only_dead)
+            if action == "delete":
+                await console.jobs.delete(job_id, only_dead=only_dead, warn=warnings.append)
+            else:
+                await _change_job(console, action, job_id, reason)
         except Refused as error:
             return error
-        if skips_undos:
-            warnings.append(f"the planned undos of job {job_id} have not run, and no longer can")
         return None
 
     errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
@@ -290,17 +288,8 @@ async def change_jobs(
     return {"done": len(errors) - len(refused), "refused": refused, "warnings": sorted(warnings)}
 
 
-async def _has_pending_undos(console: Console, job_id: JobId) -> bool:
-    with if_permitted():
-        unfinished = {*WAITING, State.DEAD}
-        return bool(
-            await with_pending_undos(console.jobs.site, job_id.queue, unfinished, job_id.item)
-        )
-    return False
-
-
 async def _change_job(
-    console: Console, action: Action, job_id: JobId, reason: str, only_dead: bool
+    console: Console, action: Literal["retry", "cancel", "wake"], job_id: JobId, reason: str
 ) -> None:
     jobs = console.jobs
     if action == "retry":
@@ -309,12 +298,10 @@ async def _change_job(
         state = await jobs.wake(job_id, by=console.user)
         if state not in (State.READY, State.HELD):
             raise Refused(f"the job does not wait for a time: it is {state.label}")
-    elif action == "cancel":
+    else:
         state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
         if state not in (State.CANCELLED, State.HELD):
             raise Refused(f"the job has already ended: {state.value}")
-    else:
-        await jobs.delete(job_id, only_dead=only_dead)
 
 
 async def _newest(console: Console, match: Match, limit: int, after: str) -> SearchPage:
