@@ -38,7 +38,7 @@ from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.firing import edit_skip_event
 from coord.workers.schedules.gaps import gaps_of
 from coord.workers.schedules.keys import ScheduleKeys
-from coord.workers.schedules.plan import after_edit
+from coord.workers.schedules.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
 from coord.workers.schedules.runs import read_firings
 from coord.workers.schedules.schedule import (
@@ -148,8 +148,7 @@ class EditContext:
             Misuse: its rule is new, and never due.
             Refused: a worker of an older version is running, which could not read it.
         """
-        # A calendar may end a schedule that exists.
-        if old is None or msgspec.structs.replace(old.rule, calendar=new.rule.calendar) != new.rule:
+        if _has_new_times(old, new):
             self.check_ever_due(new)
         if new.overlap is Overlap.QUEUE_ALL:
             await Features(self.client, self.places.space).require(
@@ -207,9 +206,7 @@ class EditContext:
         Raises:
             Misuse: it has none.
         """
-        if next_due(schedule.rule, self.timer.now_unix_ms()) is None:
-            detail = f"schedule {schedule.name!r}: its rule is never due any more"
-            raise error_from(ErrorCode.INVALID_OPTION, detail)
+        _check_due_after(schedule, self.timer.now_unix_ms())
 
     async def _with_user(self, signed: EditAuthor) -> EditAuthor:
         user = await user_of(self.client)
@@ -238,6 +235,8 @@ class EditContext:
         if signed.what == "skip" and old and new and before:
             _check_in_time(old, new, before)
         state = after_edit(old, before, new, now)
+        if new is not None:
+            _check_still_due(signed.what, old, new, state, now)
         edit = Edit(
             what=signed.what,
             schedule=new,
@@ -277,6 +276,31 @@ class EditContext:
                 return [step]
         log.warning("%s; no event can tell of this", event)
         return []
+
+
+def _has_new_times(old: Schedule | None, new: Schedule) -> bool:
+    """Tell whether an edit changes more of a rule than its calendar, which may end a schedule."""
+    return old is None or msgspec.structs.replace(old.rule, calendar=new.rule.calendar) != new.rule
+
+
+def _check_still_due(
+    what: str, old: Schedule | None, new: Schedule, state: ScheduleState, now_unix_ms: int
+) -> None:
+    """Refuse new times that are over when they take effect; warn if old ones return too late.
+
+    The last due time may have passed since the rule was checked, or by the steward's clock.
+    """
+    since = now_unix_ms if is_settled_ahead(state, now_unix_ms) else state.settled_unix_ms
+    if what == "set" and _has_new_times(old, new):
+        _check_due_after(new, since)
+    elif what in ("resume", "undo") and not state.owed and next_due(new.rule, since) is None:
+        log.warning("schedule %s: its rule is never due any more", new.name)
+
+
+def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
+    if next_due(schedule.rule, unix_ms) is None:
+        detail = f"schedule {schedule.name!r}: its rule is never due any more"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
 def _newer_than_0_4(schedule: Schedule) -> set[str]:

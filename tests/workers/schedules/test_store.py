@@ -1,14 +1,20 @@
 """Schedules as a console uses them: edits with a history, undo, running by hand, backfill."""
 
 import asyncio
+from contextlib import suppress
 
 import msgspec
 import pytest
 
 from coord.errors import Misuse
 from coord.process.user import this_person
-from coord.simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
-from coord.testing.local import settle
+from coord.simulation.jobs.harness.schedule_world import (
+    START_UNIX_MS,
+    ScheduleWorld,
+    in_world,
+    minutely,
+)
+from coord.testing.local import LocalClient, settle
 from coord.workers.errors import (
     NotEnded,
     NothingToUndo,
@@ -29,6 +35,7 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import iso
+from coord.workers.testing.hand_timer import HandTimer
 
 REPORT = Schedule("report", Job("send", {"to": "ann"}), Cron("0 7 * * MON-FRI", "Europe/Berlin"))
 
@@ -181,6 +188,65 @@ async def test_a_rule_that_is_never_due_is_refused(world: ScheduleWorld) -> None
     await world.schedules.set(_with(rule=Once(START_UNIX_MS + 1)))
     await world.advance(1_000)
     await world.schedules.pause("report")  # edits of what is over are none of its rule
+
+
+class SlowClient(LocalClient):
+    """A client whose transactions take 100 ms each."""
+
+    def __init__(self, world: ScheduleWorld) -> None:
+        super().__init__(world.cluster)
+        self._world = world
+
+    async def txn(self, *args, **options):
+        await self._world.advance(100)
+        return await super().txn(*args, **options)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_time_that_passes_during_the_edit_is_fired_or_refused(exists: bool) -> None:
+    outcomes, delays_ms = set(), list(range(50, 1_000, 100))
+
+    @in_world
+    async def attempt(world: ScheduleWorld) -> None:
+        await world.steward()
+        if exists:
+            await world.schedules.set(REPORT)
+        slow = ScheduleStore(SlowClient(world), world.places.space, world.timer)
+        with suppress(Misuse):
+            await slow.set(_with(rule=Once(START_UNIX_MS + delays_ms.pop())))
+        await world.advance(2_000)
+        is_stored = len(await world.schedules.history("report")) > exists
+        outcomes.add((is_stored, len(await world.dues())))
+
+    while delays_ms:
+        attempt()
+    assert outcomes == {(False, 0), (True, 1)}
+
+
+@in_world
+async def test_a_time_that_has_passed_for_the_steward_is_refused(world: ScheduleWorld) -> None:
+    await world.steward()
+    await world.schedules.set(minutely())
+    await world.advance(30_000)
+    behind = ScheduleStore(world.client, world.places.space, HandTimer(START_UNIX_MS))
+    with pytest.raises(Misuse, match="never due"):
+        await behind.set(minutely(rule=Once(START_UNIX_MS + 20_000)))
+    assert (await world.schedules.find("s")).schedule.rule == minutely().rule
+
+
+@pytest.mark.parametrize(("away", "back"), [("pause", "resume"), ("remove", "undo")])
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_schedule_that_returns_after_its_only_time_warns(
+    away: str, back: str, is_late: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def return_later(world: ScheduleWorld) -> None:
+        await world.schedules.set(_with(rule=Once(START_UNIX_MS + 5_000)))
+        await getattr(world.schedules, away)("report")
+        await world.advance(6_000 if is_late else 4_000)
+        await getattr(world.schedules, back)("report")
+
+    in_world(return_later)()
+    assert caplog.messages == ["schedule report: its rule is never due any more"] * is_late
 
 
 @in_world

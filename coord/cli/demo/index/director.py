@@ -29,7 +29,7 @@ from coord.cli.demo.index.search import search
 from coord.cli.demo.index.summary import Answer, Summary
 from coord.cli.demo.index.view import Build, View, admitted, view_of
 from coord.client.tasks import first_of, unless
-from coord.errors import CoordError
+from coord.errors import CoordError, Misuse
 from coord.recipes.mirror import Mirror
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.limits.rule import Limit
@@ -193,10 +193,18 @@ class Director:
 
     async def _push_schedule(self, client: aio.Client, roots: list[keys.Root]) -> None:
         """Edit the schedule, like a console: with the changed corpus, and due almost at once."""
-        soon = Once(time.time_ns() // 1_000_000 + FIRE_AFTER_MS)
-        schedules = ScheduleStore(client, app.places)
-        await schedules.set(self._schedule(roots, soon), by="demo", why="the corpus has changed")
-        self._display.log(f"schedule {keys.SCHEDULE} edited: due in {FIRE_AFTER_MS} ms")
+        schedules, after_ms = ScheduleStore(client, app.places), FIRE_AFTER_MS
+        while True:
+            soon = Once(schedules.timer.now_unix_ms() + after_ms)
+            try:
+                edited = self._schedule(roots, soon)
+                await schedules.set(edited, by="demo", why="the corpus has changed")
+                break
+            except Misuse:
+                if schedules.timer.now_unix_ms() < soon.at_unix_ms:
+                    raise
+                after_ms *= 2  # on a busy machine, the time has passed during the edit
+        self._display.log(f"schedule {keys.SCHEDULE} edited: due in {after_ms} ms")
 
     def _schedule(self, roots: list[keys.Root], rule: Cron | Once) -> Schedule:
         args = {"roots": msgspec.to_builtins(roots), "directory": str(self._settings.directory)}

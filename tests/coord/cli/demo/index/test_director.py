@@ -1,11 +1,18 @@
 """The director, when it is slower than the builds that it follows."""
 
 import asyncio
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from coord.cli.demo.index import director, keys
+from coord.cli.demo.index.app import app
 from coord.cli.demo.index.director import DemoSettings, Director
+from coord.simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
+from coord.workers.schedules.store import ScheduleStore
 
 
 class Backlog:
@@ -30,3 +37,23 @@ def test_it_looks_at_the_newest_state_and_not_at_each_on_the_way(tmp_path, monke
     follower: Any = Director(settings, SimpleNamespace(show=lambda view: shown.append(view.count)))
     asyncio.run(follower._follow(None, Backlog(), 1))
     assert shown == [1000]
+
+
+@in_world
+async def test_a_push_that_outlasts_its_time_is_repeated_with_a_later_one(world: ScheduleWorld):
+    store, put = ScheduleStore(world.client, app.places, world.timer), ScheduleStore.set
+
+    async def slowly(*args, **options):
+        await world.advance(1_500)
+        return await put(*args, **options)
+
+    lines: list[str] = []
+    display: Any = SimpleNamespace(log=lines.append)
+    with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ScheduleStore, "set", slowly)
+        patch.setattr(director, "ScheduleStore", lambda *_: store)
+        settings = DemoSettings(keys.Root(folder, "*"), Path(folder))
+        client: Any = world.client
+        await Director(settings, display)._push_schedule(client, [settings.root])
+    assert lines == [f"schedule {keys.SCHEDULE} edited: due in 2000 ms"]
+    assert (await store.find(keys.SCHEDULE)).next_unix_ms == world.timer.now_unix_ms() + 500
