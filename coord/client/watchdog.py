@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import logging
 import sys
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
@@ -84,7 +85,8 @@ class Watchdog:
         self._has_warned = False
         self._seen_ms = 0.0  # when it last saw the loop blocked
         self._seen_early_ms = 0.0  # likewise, but in time to renew; never in a suspended process
-        self._place = ""  # of the code that blocked it then
+        self._places = Counter[str]()  # where it has found the loop during that blockage
+        self._place = ""  # the most frequent of them: the last look may find it running again
         self._fault = ""
 
     def expect(self, ttl_ms: float) -> None:
@@ -143,7 +145,7 @@ class Watchdog:
         if is_wanted and late_ms > self._check_ms:
             # A loop that has recovered may have to connect again before it can renew.
             self._needed_until_ms = now_ms + shortest_ms
-            self._seen_ms, self._place = now_ms, _place_of(self._thread_id)
+            self._note_place(now_ms, late_ms)
             if late_ms <= shortest_ms:
                 self._seen_early_ms = now_ms
             elif not self._has_warned:
@@ -157,6 +159,12 @@ class Watchdog:
                 await self._renew(due, now_ms)
         except (CoordError, OSError) as error:
             self._fault = str(error)  # the next check tries again
+
+    def _note_place(self, now_ms: float, late_ms: float) -> None:
+        if self._seen_ms < now_ms - late_ms:
+            self._places.clear()
+        self._places[_place_of(self._thread_id)] += 1
+        self._seen_ms, self._place = now_ms, self._places.most_common(1)[0][0]
 
     def _is_due(self, kept: KeptLease, now_ms: float, late_ms: float) -> bool:
         left_ms = kept.held_until_ms - now_ms
