@@ -126,7 +126,7 @@ class Director:
         checks: dict[str, bool] = {}
         answers: list[Answer] = []
         try:
-            await self._build(roots)
+            await self._build(roots, counting)
             if self._view is not None and self._is_over(self._view, BUILDS):
                 checks = await self._check(self._view, await counting)
                 answers = self._ask(self._view)
@@ -144,19 +144,19 @@ class Director:
 
     # --- the run ---
 
-    async def _build(self, roots: list[keys.Root]) -> None:
+    async def _build(self, roots: list[keys.Root], counting: Awaitable[object]) -> None:
         """Start all processes and follow the builds until they end, fail, or reach the deadline."""
         try:
             async with asyncio.timeout(self._settings.deadline_s):
                 surprise = self._processes.surprise.wait()
-                if await unless(surprise, self._start_and_follow(roots), True):
+                if await unless(surprise, self._start_and_follow(roots, counting), True):
                     self._trouble = "; ".join(self._processes.ended)
         except TimeoutError:
             self._trouble = f"not complete after {self._settings.deadline_s:.0f} s"
         except CoordError as error:
             self._trouble = str(error)
 
-    async def _start_and_follow(self, roots: list[keys.Root]) -> None:
+    async def _start_and_follow(self, roots: list[keys.Root], counting: Awaitable[object]) -> None:
         say, settings = self._display.log, self._settings
         for node in self._nodes:
             await self._processes.start(node.program)
@@ -176,6 +176,8 @@ class Director:
                 assert self._view is not None
                 self._first = self._view.published
                 say("every worker has the first index")
+                # The count can hold the interpreter until the moment for the kills has passed.
+                await counting
                 await self._push_schedule(client, roots)
                 await self._follow(client, mirror, 2)
                 say("every worker has the second index")
