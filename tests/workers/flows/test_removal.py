@@ -1,6 +1,7 @@
 """Whoever removes a durable function is told if its planned undos have not run."""
 
 import itertools
+from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
 
@@ -12,10 +13,18 @@ from coord.workers.jobs.purge import CHUNK_JOBS
 from coord.workers.jobs.undos import is_pending_undo
 
 app = App()
+refunds: list[str] = []
+
+
+@pytest.fixture(autouse=True)
+def no_undo_runs() -> Iterator[None]:
+    refunds.clear()
+    yield
+    assert refunds == []
 
 
 def refund() -> None:
-    raise AssertionError("a removal runs no undo")
+    refunds.append("refunded")
 
 
 @app.job(total_limit=timedelta(hours=1))
@@ -42,6 +51,7 @@ def test_a_purge_logs_each_job_whose_undos_it_skips(
         gone = (
             app.jobs.purge("default", State.DEAD) if is_dead else app.jobs.purge_waiting("default")
         )
+        kit.run()
         assert (gone, app.jobs.purge("default", State.DONE)) == (len(paid) + 1, 1)
         assert sorted(caplog.messages) == sorted(map(warning, paid))
 
@@ -53,6 +63,7 @@ def test_a_delete_passes_the_warning_to_its_caller(caplog: pytest.LogCaptureFixt
         warnings: list[str] = []
         for each in (paid, free):
             app.jobs.delete(each.id, warn=warnings.append)
+        kit.run()
         assert (warnings, caplog.messages) == ([warning(paid)], [])
 
 
