@@ -21,6 +21,7 @@ from coord.workers.console.operation import (
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.run_grid import read_grid
 from coord.workers.interfaces import JobClient
+from coord.workers.schedules.manual_runs import starting_anew
 from coord.workers.schedules.stored_form import decode_backfill
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
@@ -138,12 +139,16 @@ async def start_backfill(
 ) -> StartedBackfill:
     """Run a schedule for the due times of a past period, oldest first."""
     warnings = rounding_warnings(request)
-    start = partial(_start, request, name, body, warnings)
     if not idempotency_key:
-        return StartedBackfill(len(await start()), warnings)
-    keys = console_of(request).schedules.places
-    receipts = receipts_of(request, idempotency_key, body, keys.receipts_of(name))
-    receipt = await receipts.once(keys.backfill(name), start, _total)
+        return StartedBackfill(len(await _start(request, name, body, warnings)), warnings)
+    store = console_of(request).schedules
+    listed = await store.get(name) if body.failed else None
+    receipts = receipts_of(request, idempotency_key, body, store.places.receipts_of(name))
+    start = partial(_start, request, name, body, [])
+    receipt = await receipts.once(store.places.backfill(name), start, _total)
+    # A repetition starts nothing, so this warning must follow from the request.
+    if receipt and listed and listed.schedule.pipeline is not None:
+        warnings.append(starting_anew(again=body.again))
     return StartedBackfill(int(receipt.value) if receipt else 0, warnings)
 
 

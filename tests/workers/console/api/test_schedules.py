@@ -39,6 +39,16 @@ def test_a_backfill_of_failed_pipelines_says_that_good_jobs_run_again(browser, h
     assert "repeats its jobs that have succeeded" in warning
 
 
+def test_a_repeated_backfill_gets_the_answer_that_was_lost(browser):
+    pipeline = {"name": "n", "stages": [{"name": "a", "jobs": [{"name": "f"}]}]}
+    browser.post(AT, name="n", settings={"pipeline": pipeline, "cron": "0 9 * * *"})
+    browser.post(AT, name="j", settings={"job": "push", "cron": "0 9 * * *"})
+    body = {"first": "2025-12-20", "last": "2025-12-21", "failed": True, "missing": True}
+    for name, warnings in (("n", 1), ("j", 0)):
+        lost, repeated = (keyed(browser, f"{AT}/{name}/backfill", "k", **body) for _ in range(2))
+        assert (repeated, len(repeated["warnings"])) == (lost, warnings)
+
+
 def test_only_a_schedule_that_gets_default_options_is_warned_of_them(browser):
     (created,) = create(browser, "n", args={"text": "a"}, queue="push")["warnings"]
     assert "gets default options and is not checked" in created
