@@ -38,6 +38,16 @@ def test_a_complete_run_collects_every_test():
     assert set(written) - collected == set()
 
 
+def test_only_a_failed_test_keeps_its_folder(tmp_path):
+    """Each member reserves 64 MiB, so the folders of a complete run would fill a disk."""
+    (file := tmp_path / "test_it.py").write_text(
+        "def test_passes(tmp_path): (tmp_path / 'passed').touch()\n"
+        "def test_fails(tmp_path): (tmp_path / 'failed').touch(); assert False\n"
+    )
+    run_pytest("-c", "pyproject.toml", "--basetemp", tmp_path / "folders", file)
+    assert {each.name for each in tmp_path.glob("folders/*/*")} == {"failed"}
+
+
 def test_the_long_folders_exist():
     assert [folder for folder in LONG_FOLDERS if not folder.is_dir()] == []
 
