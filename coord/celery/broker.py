@@ -18,7 +18,7 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, error_from
 from coord.protocol.requests import Compare, DeleteReply, RangeReply, TxnOp, TxnReply
-from coord.workers.steward.bulk_reads import read_keys
+from coord.recipes.parts.paging import read_keys
 
 PURGE_KEYS = 100
 

@@ -19,10 +19,10 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.holds import read_holds
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.steward.bulk_reads import read_keys
 
 SPACES_MAX = 1000
 COUNTED_MAX = 10_000

@@ -13,8 +13,8 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import WallTimer
-from coord.workers.steward.bulk_reads import read_keys
 
 OTHER, SUCCESS = b"1", b"2"
 """The first byte of each value."""

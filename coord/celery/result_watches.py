@@ -13,7 +13,7 @@ from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch
-from coord.workers.steward.bulk_reads import read_keys
+from coord.recipes.parts.paging import read_keys
 
 SINGLE_MAX = 100
 RETRY_S = 0.2

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.client.large_reads import fitting, options, read_async
 from coord.errors import CoordError, ErrorCode
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, RangeReply, SortOrder
-from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.interfaces import KeyStore, only
 
 READS_MAX = 500  # in one request
 
@@ -110,6 +111,14 @@ async def read_each(client: KeyStore, reads: Sequence[Range]) -> list[RangeReply
             for half in (some[: len(some) // 2], some[len(some) // 2 :]):
                 found += await read_each(client, half)
     return found
+
+
+async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
+    """Return each key with its value, None if it does not exist.
+
+    If there are more than `READS_MAX` keys, or very large ones, their revisions may differ.
+    """
+    return list(map(only, await read_each(client, [ops.get(key) for key in keys])))
 
 
 async def ask(client: KeyStore, op: Range) -> RangeReply:

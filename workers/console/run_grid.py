@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from coord.recipes.parts.paging import read_keys
 from coord.workers.console.console import Console
 from coord.workers.console.days import Day
 from coord.workers.jobs.job import JobId
@@ -17,7 +18,6 @@ from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.timeline import Timeline
-from coord.workers.steward.bulk_reads import read_keys
 
 DUES_CHECKED = 48  # the first of each day, for whether they had a run
 _WORST_FIRST = (

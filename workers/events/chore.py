@@ -9,13 +9,13 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.events.subscription import Subscription, read_subscriptions
 from coord.workers.jobs.enqueue import limited, placing
 from coord.workers.jobs.events import EventType, LifecycleEvent
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.transitions import Move
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_EVENTS = 512

@@ -10,6 +10,7 @@ from typing import Any
 from attrs import evolve, frozen
 
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.paging import read_keys
 from coord.workers.app.context import Snooze
 from coord.workers.app.runnable import Runnable
 from coord.workers.errors import BadArguments
@@ -24,7 +25,6 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lookup import JobStatus, find_all
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.steward.bulk_reads import read_keys
 
 JOBS_AT_ONCE = 100
 JOURNALS_AT_ONCE = 10  # in memory

@@ -6,13 +6,12 @@ acted on is left alone, because its later records rest on it.
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
 from coord.workers.jobs.durable import RECORDS, FlowKeys
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, replay
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_CHILDREN = 256

@@ -21,7 +21,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import Pages, read_page
+from coord.recipes.parts.paging import Pages, read_keys, read_page
 from coord.recipes.parts.waits import pause_before_retry
 from coord.workers.errors import DuplicateJob, UnknownJob
 from coord.workers.flows.messages import (
@@ -59,7 +59,6 @@ from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.steward.bulk_reads import read_keys
 
 UNDER_WAY_MAX = 2  # transactions; see the committer
 WRITES_MAX = 128  # in one transaction

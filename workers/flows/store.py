@@ -13,7 +13,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import ask
+from coord.recipes.parts.paging import ask, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import seal
@@ -59,7 +59,6 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.wakeup import act, author, resuming
-from coord.workers.steward.bulk_reads import read_keys
 
 FORGOTTEN_AT_ONCE = 450  # records per transaction, each of which may rewind a state
 PAGE_KEYS = 5_000

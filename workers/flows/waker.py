@@ -14,7 +14,7 @@ from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
 from coord.workers.flows.suspensions import suspended_jobs
@@ -24,7 +24,6 @@ from coord.workers.jobs.lookup import find_all
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move, wake
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_KEYS = 1_000

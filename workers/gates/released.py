@@ -17,7 +17,7 @@ from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
@@ -25,7 +25,6 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.transitions import IN_READY, Move, in_line_since, unchanged_since
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_JOBS = 256

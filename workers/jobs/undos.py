@@ -4,10 +4,8 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from coord.client import ops
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.paging import Pages, read_each
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import job_under
 from coord.workers.jobs.job import JobId
@@ -64,8 +62,8 @@ async def _search(site: Site, start: JobId) -> list[JobId]:
     flows = site.places.flows
     jobs: dict[JobId, None] = {}
     async for page in Pages(site.client, flows + start.encode(), limit=PAGE_KEYS, keys_only=True):
-        reads = [ops.get(kv.key) for kv in page.kvs if b"/@undo." in kv.key]
-        for kv in filter(None, map(only, await read_each(site.client, reads))):
+        keys = [kv.key for kv in page.kvs if b"/@undo." in kv.key]
+        for kv in filter(None, await read_keys(site.client, keys)):
             if is_pending_undo(kv.value) and (job := job_under(flows, kv.key)):
                 jobs[job] = None
     return list(jobs)

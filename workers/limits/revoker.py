@@ -17,6 +17,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lookup import range_replies
@@ -24,7 +25,6 @@ from coord.workers.jobs.transitions import Move, revoke
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.queue_access import QueueAccess
 from coord.workers.limits.tickets import Ticket, job_of, queue_in
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_JOBS = 256  # per round, so that other limits go on

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from coord.diagnostics.finding import Finding, note, warning
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.errors import UnknownJob
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
@@ -22,7 +22,6 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.overview.text import span_text
-from coord.workers.steward.bulk_reads import read_keys
 
 JOBS_LOOKED_AT = 200  # named; the others are counted
 PAGE_RECORDS = 2_000

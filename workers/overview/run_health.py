@@ -8,6 +8,7 @@ from attrs import frozen
 
 from coord.errors import Misuse
 from coord.recipes.mirror import read_all
+from coord.recipes.parts.paging import read_keys
 from coord.workers.app.catalog import Catalog
 from coord.workers.errors import UnknownGate, UnknownPipeline
 from coord.workers.gates.evaluation import GateExplanation
@@ -36,7 +37,6 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.store import Listed, ScheduleStore
 from coord.workers.schedules.stored_form import decode_backfill
-from coord.workers.steward.bulk_reads import read_keys
 
 STALLED_MS = DAY_MS  # without a stage that begins or ends
 PIPELINES_MAX = 200  # per read

@@ -15,6 +15,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.job import JobId, decode_job
@@ -29,7 +30,6 @@ from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.run_steps import remembering_steps
 from coord.workers.pipelines.spec import Stage
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import EarliestDueWatch, Tenure
 
 PAGE_ENTRIES = 64

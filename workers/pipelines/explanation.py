@@ -14,6 +14,7 @@ from attrs import field, frozen
 from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_keys
 from coord.workers.gates.condition_reads import observe
 from coord.workers.gates.conditions import (
     Evaluation,
@@ -36,7 +37,6 @@ from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageR
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import STOPPED
 from coord.workers.pipelines.tally import EMPTY
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers, left_unrun, unrun_text
 
 FAILED_TOLD = 10  # failed jobs listed

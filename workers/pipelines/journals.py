@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.durable import DEAD, FlowKeys, is_interrupted
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
@@ -13,7 +13,6 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.results import PAGE_ENDINGS, endings
-from coord.workers.steward.bulk_reads import read_keys
 
 JOURNALS_AT_ONCE = 100  # each needs eight operations
 

@@ -6,6 +6,7 @@ from coord.client import ops
 from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
+from coord.recipes.parts.paging import read_keys
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineRuns, UnknownPipeline
 from coord.workers.jobs.features import Feature
@@ -26,7 +27,6 @@ from coord.workers.pipelines.retry_plan import (
 )
 from coord.workers.pipelines.run import Run, decode_pipeline, decode_run, encode, encode_run
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.steward.bulk_reads import read_keys
 
 
 @frozen

@@ -12,6 +12,7 @@ from coord.errors import Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.durable import WITH_NEW_KEYS
 from coord.workers.jobs.functions import decode_functions, last_functions_key
 from coord.workers.jobs.intervals import Fired, read_fired
@@ -22,7 +23,6 @@ from coord.workers.jobs.site import Site
 from coord.workers.pipelines.journals import awaiting_retry, has_journals
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import Run, decode_run
-from coord.workers.steward.bulk_reads import read_keys
 
 
 async def noted_steps(site: Site, schedule: str, runs: Sequence[Fired]) -> dict[int, bool]:

@@ -1,10 +1,9 @@
 """Finds the unique keys that outlive a pipeline, and would drop its spawns if it ran anew."""
 
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.pipelines.keys import group_of
-from coord.workers.steward.bulk_reads import read_keys
 
 PAGE_KEYS = 2_000
 

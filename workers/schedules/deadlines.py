@@ -13,6 +13,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.run_info import due_text, local_time
@@ -22,7 +23,6 @@ from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.runs import RunRecord, has_reached, read_firings, read_runs
 from coord.workers.schedules.schedule import Deadline, MissedDeadline, Schedule, decode, encode
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, make_moves
 
 PAGE_DEADLINES = 64

@@ -12,6 +12,7 @@ from attrs import frozen
 
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.intervals import PAGE_RUNS, Fired, read_fired
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find
@@ -29,7 +30,7 @@ from coord.workers.schedules.schedule import (
     StartedId,
     decode,
 )
-from coord.workers.steward.bulk_reads import read_keys, read_neighbours
+from coord.workers.steward.bulk_reads import read_neighbours
 
 JOBS_SAMPLED = 16  # the first of a stage, to tell whether it has begun
 _UNKNOWN = RunOutcome("unknown")

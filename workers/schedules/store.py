@@ -23,6 +23,7 @@ from coord.protocol.requests import RangeReply
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.catalog import Application, Catalog, read_catalog
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
@@ -65,7 +66,6 @@ from coord.workers.schedules.schedule import (
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
 from coord.workers.schedules.times import dues, next_due, parse_time
-from coord.workers.steward.bulk_reads import read_keys
 
 LISTED_IN_A_TURN = 200
 

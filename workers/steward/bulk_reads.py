@@ -1,4 +1,4 @@
-"""Reads many keys at once; if the reply would be too large, the read is split in halves."""
+"""Reads many keys as one range if they lie close together."""
 
 from collections.abc import Sequence
 
@@ -6,23 +6,15 @@ from coord.client import ops
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
-from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import READS_MAX, read_each
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import READS_MAX, read_keys
 
-KEYS_MAX = READS_MAX  # per read
+KEYS_MAX = READS_MAX  # released under this name
 NEIGHBOURS_MIN = 8
 
 
-async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
-    """Return each key with its value, None if it does not exist.
-
-    If there are more than `KEYS_MAX` keys, or very large ones, their revisions may differ.
-    """
-    return list(map(only, await read_each(client, [ops.get(key) for key in keys])))
-
-
 async def read_neighbours(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
-    """Do the same for keys that often follow each other; one range costs much less than each."""
+    """Like `read_keys`, for keys that often follow each other; a range costs less than each."""
     if len(keys) < NEIGHBOURS_MIN:
         return await read_keys(client, keys)
     span = ops.get(min(keys), range_end=ops.key_after(max(keys)), limit=len(keys))

@@ -16,6 +16,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
@@ -33,7 +34,6 @@ from coord.workers.jobs.transitions import (
     forget_unique,
     read_due,
 )
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import EarliestDueWatch, Tenure, make_moves
 
 ENTRIES_MAX = 256  # entries handled per read

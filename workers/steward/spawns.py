@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.enqueue import limited, try_enqueue
 from coord.workers.jobs.errors import DuplicateJob
@@ -22,7 +22,6 @@ from coord.workers.jobs.new_job import NewJob, Origin
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.spawns import Policy, merged, origin_of, read_entry
 from coord.workers.jobs.transitions import Move
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_ENTRIES = 256

@@ -16,6 +16,7 @@ import structlog
 from coord.client.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
+from coord.recipes.parts.paging import read_keys
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
@@ -29,7 +30,6 @@ from coord.workers.pipelines.stops import (
     read_stops,
     stop_reads,
 )
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.worker.held_job import End, HeldJob, Verdict
 from coord.workers.worker.job_requests import RETRY_S, Requests
 

@@ -29,6 +29,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine, Listen
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
+from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.released import EVERY_REVISION, Access, read_access
 from coord.workers.jobs.functions import RELEASED, KnownFunctions, Wanted, decode_wanted, wanted_by
@@ -41,7 +42,6 @@ from coord.workers.jobs.transitions import (
     retract_left,
     unchanged_since,
 )
-from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.worker.held_job import HeldJob, Leave, Verdict, dead_letter
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 

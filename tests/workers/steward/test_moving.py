@@ -8,12 +8,12 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
+from coord.recipes.parts.paging import READS_MAX, read_keys
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 from coord.workers.steward import chore as moving
-from coord.workers.steward.bulk_reads import KEYS_MAX, read_keys
 from coord.workers.steward.chore import make_moves
 
 
@@ -97,7 +97,7 @@ async def test_keys_are_read_in_order_and_in_halves_where_they_are_too_large_tog
     found = await read_keys(client, [f"k/{number:03}".encode() for number in range(200)])
     assert [kv.value if kv else None for kv in found[:4]] == [b"0", None, b"2", None]
     assert len(found) == 200
-    assert client.sizes[0] == 200 < KEYS_MAX
+    assert client.sizes[0] == 200 < READS_MAX
 
 
 @in_loop
