@@ -30,8 +30,9 @@ def words_to_logging() -> Iterator[None]:
 
 
 def _line(logger: Any, method: str, said: MutableMapping[str, Any]) -> str:
-    event = str(said.pop("event", ""))
-    return " ".join([event, *(f"{name}={value!r}" for name, value in said.items())])
+    event, trace = str(said.pop("event", "")), said.pop("exception", "")
+    line = " ".join([event, *(f"{name}={value!r}" for name, value in said.items())])
+    return f"{line}\n{trace}" if trace else line
 
 
 def _logger(*names: Any) -> logging.Logger:

@@ -28,7 +28,9 @@ from coord.monitoring.histogram import Histogram, doubling
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import LAST_WORDS_S, Echo
 from coord.process.terminal import escaped_for
+from coord.workers.jobs.encoded import described
 from coord.workers.jobs.headers import trace_id_of
+from coord.workers.jobs.secret_patterns import hide_url_secrets
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.statistics.writer import StatisticsWriter
@@ -205,12 +207,12 @@ def log_verdict(
     elif isinstance(verdict, End):
         state, cause = verdict.ending.state, verdict.ending.cause
         if cause:
-            about["cause"] = headline(cause)
+            about |= failure_fields(cause)
         emit = getattr(log, _LEVELS.get(state, "warning"))
         emit(f"job {state.value}", state=state.value, **about)
     elif isinstance(verdict, RetryLater):
-        cause, again = headline(verdict.attempt.cause), _at(verdict.due_unix_ms)
-        log.warning("attempt failed", state=State.LATER.value, **about, again_at=again, cause=cause)
+        about |= {"again_at": _at(verdict.due_unix_ms), **failure_fields(verdict.attempt.cause)}
+        log.warning("attempt failed", state=State.LATER.value, **about)
     elif isinstance(verdict, Leave):
         state = State.PARKED
         log.warning("left to other workers", state=state.value, **about, cause=verdict.wanted.why)
@@ -219,6 +221,16 @@ def log_verdict(
         log.info("job put off", state=State.LATER.value, **about, again_at=again)
     elif verdict.interrupted is not None:
         log.warning("job interrupted", state=State.READY.value, **about)
+
+
+def failure_fields(cause: str) -> dict[str, str]:
+    """Return the fields that show a stored error: its headline, and all of it if that says more.
+
+    A log is read by more people than a job: what is encrypted stays so, and URLs lose passwords.
+    """
+    text = hide_url_secrets(described(cause)).strip("\n")
+    line = headline(text)
+    return {"cause": line} if line == text.strip() else {"cause": line, "exception": text}
 
 
 def _at(unix_ms: int) -> str:
@@ -328,17 +340,17 @@ def _as_text(logger: object, method: str, event: MutableMapping[str, Any]) -> by
     if not _is_plain("".join(texts)) or "" in texts:  # most lines need no escaping
         texts = [each if _is_plain(each) else repr(each) for each in texts]
     fields = "".join([f" {name}={each}" for name, each in zip(event, texts, strict=True)])
-    after = f"\n{trace}" if trace else ""
+    # Indented, so that no message of an error can pass for a line of the log.
+    after = "".join(f"\n    {each}" for each in trace.splitlines()) if trace else ""
     line = f"{_now()} [{_METHODS.get(method, method)}] {text}{fields}{after}\n"
     return line.encode(errors="backslashreplace")
 
 
 def _trace(logger: Any, method: str, event: MutableMapping[str, Any]) -> str | None:
     """Remove the exception from an event; return it with its traceback."""
-    if "exc_info" not in event:
-        return None
-    formatted = structlog.processors.format_exc_info(logger, method, event)
-    trace = formatted.pop("exception", None)
+    if "exc_info" in event:
+        event = structlog.processors.format_exc_info(logger, method, event)
+    trace = event.pop("exception", None)
     return None if trace is None else str(trace)
 
 

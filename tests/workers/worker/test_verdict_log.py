@@ -1,5 +1,6 @@
 """A worker's log has one line for each attempt that ended, with what there is to know of it."""
 
+import json
 import re
 from typing import Any
 
@@ -74,3 +75,33 @@ def test_jobs_that_are_logged_together_get_the_lines_they_would_get_alone(log_fo
     lines = re.sub(r"[-\d]+T[\d:.]+Z", "", capfd.readouterr().err).splitlines()
     assert len(lines) == 10
     assert lines[:5] == lines[5:]
+
+
+TRACE = """Traceback (most recent call last):
+  File "/srv/prices.py", line 1, in look_up
+    connect("postgres://ann:sesame@db/shop")
+KeyError: 'tea'"""
+
+
+@pytest.mark.parametrize("again", [True, False])
+@pytest.mark.parametrize("log_format", ["console", "json"])
+def test_a_failure_is_logged_with_its_traceback(log_format, again, capfd):
+    kv = KeyValue(b"key", b"", 7, 7, 1, 3, 1)
+    held = HeldJob(JobId.parse(ID), kv, Job("f"), 1, started_unix_ms=NOW)
+    output = configure_log("info", log_format)
+    verdict = judge(held, Failed(1, 10, TRACE, again), "w", NOW, float)
+    log_verdict(structlog.get_logger(), held, verdict, Settled.DONE)
+    output.finish(5)
+    first, *rest = capfd.readouterr().err.splitlines()
+    shown = TRACE.replace("sesame", "(hidden)")
+    if log_format == "json":
+        assert (json.loads(first)["exception"], rest) == (shown, [])
+    else:
+        assert first.endswith("""cause="KeyError: 'tea'\"""")
+        assert rest == [f"    {each}" for each in shown.splitlines()]
+
+
+def test_an_encrypted_error_stays_so_and_one_line_is_not_repeated():
+    found = line(Failed(1, 10, "@encoded(aes-gcm.3)c2VjcmV0"))
+    assert found["cause"] == "encrypted (key 3)"
+    assert "exception" not in found
