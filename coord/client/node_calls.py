@@ -146,7 +146,7 @@ class NodeCalls:
         The node at `endpoint`, by default the leader, answers once it is up to date.
 
         Raises:
-            Refused: the user is not root, or the node is older than 0.4.0.
+            Refused: the user is not root.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(first=first)

@@ -20,7 +20,6 @@ from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode, HistoryCompacted
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
-from coord.protocol.folders import in_subfolder
 from coord.protocol.frames import (
     WatchCancel,
     WatchCanceled,
@@ -279,8 +278,6 @@ class WatchTable:
         events = frame.events
         if events and events[0].kv.mod_revision < floor:
             events = tuple(e for e in events if e.kv.mod_revision >= floor)
-        if (wish := held.wish).subfolder:  # members of 0.4.0 send all keys
-            events = tuple(e for e in events if in_subfolder(e.kv.key, wish.key, wish.subfolder))
         if frame.more:
             held.pieces.extend(events)
             held.receipts.append(arrival)

@@ -96,8 +96,8 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     """Whether the sender leads, and the receiver cannot keep up, so that clients avoid it."""
     etcd_urls: tuple[str, ...] = ()
     """Where clients of etcd reach the gateways beside the sender."""
-    hears: tuple[int, ...] | None = None
-    """The members that the sender has heard lately; None from versions before 0.4.0."""
+    hears: tuple[int, ...] = ()
+    """The members that the sender has heard lately."""
     commit: int = 0
     """The sender's commit index."""
     wants_to_stop: bool = False
@@ -132,7 +132,7 @@ class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10
     start_revision: int = 0
     """The lowest revision at which that cluster may start; 0: the one in the data."""
     level: int = 0
-    """The sender's FEATURE_LEVEL; 0 from versions before 0.4.0."""
+    """The sender's FEATURE_LEVEL."""
 
 
 class JoinDecision(IntEnum):

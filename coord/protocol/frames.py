@@ -80,7 +80,7 @@ class WatchCreate(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=4)
     no_delete: bool = False
     progress: bool = False
     subfolder: RangeEnd = b""
-    """Only keys that go on with this after the first slash behind `key`. 0.4.0 ignores it."""
+    """Only keys that go on with this after the first slash behind `key`."""
 
 
 class WatchCancel(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):

@@ -78,10 +78,19 @@ class Account(msgspec.Struct, gc=False):
         Raises:
             Rejection: they are many, and its earlier scans have used up the budget.
         """
-        if self.budget and keys > SMALL_SCAN_KEYS and self._scanned >= self.budget.scan_keys:
+        if keys > SMALL_SCAN_KEYS:
+            self.check_scans()
+        self.charge_keys(keys)
+
+    def check_scans(self) -> None:
+        """Refuse further work if the operation's scans have used up the budget.
+
+        Raises:
+            Rejection: they have.
+        """
+        if self.budget and self._scanned >= self.budget.scan_keys:
             detail = f"its compares and reads scan more than {self.budget.scan_keys} keys; split it"
             raise Rejection(ErrorCode.TOO_MANY_OPS, detail)
-        self.charge_keys(keys)
 
     def charge_keys(self, keys: int) -> None:
         """Like `charge_scan`, but never refused: for keys that are deleted or skipped."""

@@ -15,6 +15,7 @@ from coord.store.sizes import kvs_bytes
 from coord.store.spans import high_of
 
 PAGE_KEYS = 8192  # about a millisecond; a block that stays closed counts as one key
+_KEYS_PER_WORK = 8
 _value = attrgetter("value")
 
 
@@ -30,6 +31,7 @@ def read_size(space: Keyspace, op: Range) -> SizeReply:
         keys, next_key = [key for key in keys if key < next_packed], next_packed
     values = map(_value, map(space.latest.__getitem__, keys))
     size_bytes += sum(map(len, keys)) + sum(map(len, values))
+    space.meter.spend(len(keys) // _KEYS_PER_WORK)
     return SizeReply(space.revision, count, size_bytes, next_key)
 
 

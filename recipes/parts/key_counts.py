@@ -1,8 +1,7 @@
 """Reads the folders under a prefix with the number of their keys, without reading the keys."""
 
 from coord.client import ops
-from coord.protocol.folders import folder_of
-from coord.protocol.requests import FoldersReply, Range, RangeReply
+from coord.protocol.requests import FoldersReply, Range
 from coord.recipes.parts.interfaces import KeyStore
 
 
@@ -22,16 +21,9 @@ async def count_by_folder(
     depth += prefix.count(b"/")
     counts: dict[bytes, int] = {}
     while start and start < end:
-        read = Range(start, end, limit=1, keys_only=True, folder_depth=depth)
+        read = Range(start, end, folder_depth=depth)
         (page,) = (await client.txn(success=[read])).replies
-        if isinstance(page, FoldersReply):
-            counts.update(zip(page.folders, page.counts, strict=True))
-            start = page.next_key
-            continue
-        assert isinstance(page, RangeReply)  # a member of 0.4.0 answers with the first key
-        if not page.kvs:
-            break
-        folder, after = folder_of(page.kvs[0].key, depth)
-        counts[folder] = (await client.get(start, range_end=min(after, end), count_only=True)).count
-        start = after
+        assert isinstance(page, FoldersReply)
+        counts.update(zip(page.folders, page.counts, strict=True))
+        start = page.next_key
     return counts

@@ -25,7 +25,7 @@ _NO_QUORUM_TICKS = 500  # a shorter loss of the quorum may be a stall of this pr
 @attrs.frozen
 class _Report:
     heard_ms: float
-    hears: tuple[int, ...] | None
+    hears: tuple[int, ...]
     wants_to_stop: bool
     keeps_up: bool
     own_commit: int
@@ -35,8 +35,7 @@ class _Report:
 class Connectivity:
     """The latest report of each other member.
 
-    `connected` is always the members to which this node has a connection. They are also what a
-    member of a version without reports is assumed to hear.
+    `connected` is always the members to which this node has a connection.
     """
 
     def __init__(self, own: int, tick_ms: float) -> None:
@@ -51,7 +50,7 @@ class Connectivity:
         """Store what a member reports."""
         before = self._living(now_ms).get(frame.sender)
         awaited = before.own_commit if before else self.commit
-        keeps_up = frame.hears is None or frame.commit >= awaited
+        keeps_up = frame.commit >= awaited
         report = _Report(now_ms, frame.hears, frame.wants_to_stop, keeps_up, self.commit)
         self._reports[frame.sender] = report
 
@@ -63,14 +62,14 @@ class Connectivity:
         self, members: Membership, leader: int, connected: Set[int], now_ms: float
     ) -> list[int]:
         """Return the living voters that lack a link to this node or from it."""
-        hearing = self._hearing(connected, now_ms)
+        hearing = self._hearing(now_ms)
         living = {leader}.union(*hearing.values()).intersection(all_voters(members))
         return sorted(living - (_linked(hearing, self._own) & connected) - {self._own})
 
     def successors(self, members: Membership, candidates: Set[int], now_ms: float) -> set[int]:
         """Return the other voters among `candidates` that have links to a quorum of those."""
         others = set(all_voters(members)) & candidates - {self._own}
-        hearing = self._hearing(candidates, now_ms)
+        hearing = self._hearing(now_ms)
         return {node for node in others if has_quorum(members, _linked(hearing, node) & others)}
 
     def request_stop(self, now_ms: float) -> None:
@@ -109,12 +108,9 @@ class Connectivity:
         since_ms = now_ms - _SILENT_TICKS * self._tick_ms
         return {node: its for node, its in self._reports.copy().items() if its.heard_ms > since_ms}
 
-    def _hearing(self, connected: Set[int], now_ms: float) -> dict[int, set[int]]:
+    def _hearing(self, now_ms: float) -> dict[int, set[int]]:
         """Return whom each living member hears."""
-        hearing = {
-            node: {self._own, *connected} if report.hears is None else set(report.hears)
-            for node, report in self._living(now_ms).items()
-        }
+        hearing = {node: set(report.hears) for node, report in self._living(now_ms).items()}
         return hearing | {self._own: set(hearing)}
 
 

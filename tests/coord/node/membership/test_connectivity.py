@@ -35,8 +35,6 @@ def stops_after_ms(hearing, members=THREE, own=1, stopping=()):
         pytest.param({2: (1,)}, {2}, [], id="the third is down"),
         pytest.param({2: (1, 3)}, {2, 3}, [3], id="the third has a stale address"),
         pytest.param({2: (1, 3), 3: (1, 2)}, {2}, [3], id="this one has a stale address"),
-        pytest.param({2: None}, {2, 3}, [3], id="stale, beside an older leader"),
-        pytest.param({2: None, 3: None}, {2, 3}, [], id="beside older members"),
         pytest.param({}, {2, 3}, [2], id="before the leader has reported"),
     ],
 )
@@ -48,7 +46,6 @@ def test_a_member_needs_links_with_all_living_voters(hearing, connected, unlinke
     ("hearing", "stopping", "after_ms"),
     [
         pytest.param({2: (1, 3), 3: (1, 2)}, (), 500, id="all linked"),
-        pytest.param({2: None, 3: None}, (), 500, id="beside older members"),
         pytest.param({2: (1,)}, (), None, id="one is down"),
         pytest.param({2: (1, 3), 3: (1,)}, (), None, id="the others lack a link"),
         pytest.param({2: (1,)}, (2,), 500, id="all are stopped"),
