@@ -318,6 +318,7 @@ class Client(NodeCalls):
         if timeout is not None:
             timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.txn(compare, success, failure)
+        ops.check_nesting(request)
         ask = self._read if ops.is_read_only(request) else self._write_txn
         return cast(TxnReply, await ask(request, timeout_ms))
 
@@ -477,7 +478,7 @@ class Client(NodeCalls):
 
         Args:
             name: the name of the lock.
-            timeout: longest wait; None for no limit.
+            timeout: longest wait; None for no limit, 0 to take it only if it is free.
             ttl: how long it stays held after this process has died or was cut off.
             value: shown to others as the holder.
 
@@ -537,6 +538,7 @@ class Client(NodeCalls):
         """
         start, end = ops.key_range(key, range_end, prefix, from_key)
         ops.natural(start_revision=start_revision)
+        subfolder = ops.key_bytes(subfolder) if subfolder else b""
         return self._driver.watch(
             WatchCreate(
                 watch=0,
@@ -547,7 +549,7 @@ class Client(NodeCalls):
                 no_put=no_put,
                 no_delete=no_delete,
                 progress=progress,
-                subfolder=ops.text_bytes(subfolder),
+                subfolder=subfolder,
             )
         )
 

@@ -289,7 +289,7 @@ class Driver:
     ) -> asyncio.Future[Any]:
         """Send a read together with the others of this loop iteration."""
         if type(request) is not Range:
-            ops.encodable_bytes(request)
+            ops.check_read(request)
         if self._flushing_pid != process.pid or self._loop.is_closed():
             self._schedule_flush()
         future: asyncio.Future[Any] = self._loop.create_future()

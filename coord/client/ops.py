@@ -51,6 +51,8 @@ _RELATIONS: dict[str, CompareResult] = {
 _NOT_GIVEN = 0  # compared by identity, because 0.0 is equal to it and must be refused
 _ID_MAX = 2**63 - 1
 _FIELDS_BYTES = 24  # the other fields of a put, and the lengths
+_PARTS_MAX = limits.REQUEST_BYTES_MAX // 4  # no part is encoded in fewer bytes
+_READ_BYTES_MAX = limits.FRAME_BYTES_MAX - limits.KIB  # the rest is for the frame's header
 _encoder = msgspec.msgpack.Encoder()
 FROM_KEY_END = b"\0"
 """The range end for an unlimited range."""
@@ -291,6 +293,38 @@ def grant(
         )
     natural(lease=lease)
     return LeaseGrant(ttl_ms, lease)
+
+
+def check_nesting(request: Txn) -> None:
+    """Check a whole transaction before anything recurses into it.
+
+    Raises:
+        Misuse: it is nested too deeply, or has more parts than any request has room for.
+    """
+    level, parts = [request], 0
+    for _ in range(limits.TXN_DEPTH_MAX):
+        inner: list[Txn] = []
+        for each in level:
+            parts += len(each.compare) + len(each.success) + len(each.failure)
+            if parts > _PARTS_MAX:
+                detail = f"more than {_PARTS_MAX} compares and operations; split it"
+                raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
+            inner += [op for op in (*each.success, *each.failure) if type(op) is Txn]
+        if not inner:
+            return
+        level = inner
+    raise error_from(ErrorCode.TOO_MANY_OPS, f"nested deeper than {limits.TXN_DEPTH_MAX}")
+
+
+def check_read(request: ReadOp) -> None:
+    """Check that a read can be sent.
+
+    Raises:
+        Misuse: it cannot be encoded, or does not fit into a message.
+    """
+    if (encoded_bytes := encodable_bytes(request)) > _READ_BYTES_MAX:
+        detail = f"{encoded_bytes} bytes; {_READ_BYTES_MAX} are allowed in a read"
+        raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
 
 
 def is_read_only(request: Txn) -> bool:

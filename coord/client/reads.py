@@ -19,6 +19,7 @@ from coord.client.settings import Settings
 from coord.errors import ErrorCode, error_from
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ReadFrame, ReadRejected, ReadReply
+from coord.protocol.limits import FRAME_BYTES_MAX
 from coord.protocol.requests import ErrorReply, ReadOp, Reply
 
 LINGER_MS = 0.5
@@ -95,20 +96,34 @@ class ReadLane:
         return 0.0
 
     def _pack(self, serializable: bool, pinned: str, column: Column, now_ms: float) -> None:
+        count = len(column[0])
+        for start in range(0, count, FRAME_OPS_MAX):
+            part = slice(start, min(start + FRAME_OPS_MAX, count))
+            for packet in self._packets_of(serializable, pinned, column, part):
+                if len(packet.ops) == FRAME_OPS_MAX and self._flight_count >= FLIGHT_OPS_MAX:
+                    self._unsent.append(packet)
+                else:
+                    self._add(packet)
+                    self._send(packet, now_ms)
+
+    def _packets_of(
+        self, serializable: bool, pinned: str, column: Column, part: slice
+    ) -> list[ReadPacket]:
+        """Encode some reads as one frame, or as several if no member would accept that."""
         ops, waiters, deadlines_ms = column
-        for start in range(0, len(ops), FRAME_OPS_MAX):
-            part = slice(start, start + FRAME_OPS_MAX)
-            self._request += 1
-            packet = ReadPacket(
-                self._request, serializable, pinned, ops[part], waiters[part], deadlines_ms[part]
-            )
-            frame = ReadFrame(packet.request, serializable, tuple(packet.ops))
-            packet.encoded = client_frames.encode(frame)
-            if len(packet.ops) == FRAME_OPS_MAX and self._flight_count >= FLIGHT_OPS_MAX:
-                self._unsent.append(packet)
-            else:
-                self._add(packet)
-                self._send(packet, now_ms)
+        self._request += 1
+        packet = ReadPacket(
+            self._request, serializable, pinned, ops[part], waiters[part], deadlines_ms[part]
+        )
+        frame = ReadFrame(packet.request, serializable, tuple(packet.ops))
+        packet.encoded = client_frames.encode(frame)
+        if len(packet.encoded) <= FRAME_BYTES_MAX or len(packet.ops) == 1:
+            return [packet]
+        middle = (part.start + part.stop) // 2
+        halves = (slice(part.start, middle), slice(middle, part.stop))
+        return [
+            each for half in halves for each in self._packets_of(serializable, pinned, column, half)
+        ]
 
     def _send(self, packet: ReadPacket, now_ms: float) -> None:
         address = packet.pinned

@@ -11,11 +11,19 @@ from coord import aio
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import Misuse
-from coord.protocol.requests import Put
+from coord.protocol.requests import Put, TxnOp
 from coord.simulation.cluster.harness.instant_node import InstantNode
 from tests.coord.client.with_node import run
 
 _TOO_LARGE = 2**64
+_LONG_READ = ops.get(b"a" * 4096, range_end=b"b" * 4096)
+
+
+def nested(op: TxnOp, depth: int, width: int = 1) -> list[TxnOp]:
+    for _ in range(depth - 1):
+        op = ops.txn(success=[op] * width)
+    return [op]
+
 
 BAD: dict[str, Callable[[Client], Any]] = {
     "compact": lambda client: client.compact(_TOO_LARGE),
@@ -28,6 +36,11 @@ BAD: dict[str, Callable[[Client], Any]] = {
     "snapshot_part": lambda client: client.snapshot_part(_TOO_LARGE),
     "transfer_leader": lambda client: client.transfer_leader(_TOO_LARGE),
     "half a character": lambda client: client.put("\ud800"),
+    "a deep read": lambda client: client.txn(success=nested(ops.get("k"), 5000)),
+    "a deep write": lambda client: client.txn(failure=nested(ops.put("k"), 9)),
+    "a wide nest": lambda client: client.txn(success=nested(ops.get("k"), 8, 100)),
+    "a long read": lambda client: client.txn(success=[_LONG_READ] * 1024),
+    "a long subfolder": lambda client: client.watch("k", subfolder="s" * 5000),
     "no time": lambda client: client.put("k", timeout_ms=0),
     "time that is none": lambda client: client.put("k", timeout_ms=math.nan),
     "time as text": lambda client: client.get("k", timeout_ms="5"),  # type: ignore[arg-type]
@@ -79,3 +92,11 @@ def test_addresses_that_are_no_text_are_refused(endpoints: Any) -> None:
 def test_a_client_waits_for_a_time(timeout_ms: Any) -> None:
     with pytest.raises(Misuse, match="timeout_ms"):
         aio.connect("h:1", timeout_ms=timeout_ms)
+
+
+def test_the_deepest_nesting_that_is_allowed_is_answered() -> None:
+    async def script(client: Client, _: InstantNode) -> None:
+        await client.txn(success=nested(ops.put("k"), 8))
+        assert (await client.get("k")).count == 1
+
+    run(script)

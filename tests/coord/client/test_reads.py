@@ -14,6 +14,7 @@ from coord.protocol.requests import (
     Status,
     TransferLeader,
     TransferReply,
+    Txn,
 )
 from coord.simulation.cluster.harness.client_script import Answer, Bench
 
@@ -326,3 +327,11 @@ def test_when_the_only_node_in_use_fails_reads_the_other_members_are_connected()
     bench.read(GET)
     bench.pass_ms(bench.settings.attempt_ms + 50)
     assert bench.wire.opened == [A, B, C]
+
+
+def test_reads_that_are_too_large_together_travel_apart() -> None:
+    bench = Bench(A)
+    bench.ready(A)
+    large = Txn(success=(Range(b"k" * 4096),) * 900)
+    bench.read(large, large, large, GET)
+    assert [frame.ops for _, frame in bench.reads()] == [(large, large), (large, GET)]
