@@ -30,7 +30,7 @@ from coord.recipes.errors import BarrierFull, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
-from coord.recipes.parts.line import Entered, Place, is_place, lease_name, line_of
+from coord.recipes.parts.line import Entered, Place, is_leased_place, lease_name, line_of
 from coord.recipes.parts.waits import check_timeout, until_gone, while_kept, within
 
 PARTICIPANTS_MAX = 1000
@@ -241,7 +241,7 @@ def _places(mirror: Mirror, inside: bytes, last: int) -> dict[bytes, int]:
     return {
         key: kv.create_revision
         for key, kv in mirror.keys.items()
-        if kv.create_revision <= last and is_place(inside, key)
+        if kv.create_revision <= last and is_leased_place(inside, kv)
     }
 
 

@@ -16,7 +16,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.errors import NotHolder, SessionLost, session_lost
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
-from coord.recipes.parts.waits import check_timeout, within
+from coord.recipes.parts.waits import check_wait, within
 
 CONFIRM_S = 1.0  # how long the end of a block waits for the cluster
 RETRY_S = 0.2
@@ -71,7 +71,7 @@ class _BlockLock:
         self._lock = Lock(client, name, value)
         self._identity = (client, ops.key_bytes(name))
         self._timeout_ms = to_ms("timeout", timeout, None)
-        check_timeout(self._timeout_ms)
+        check_wait(self._timeout_ms)
         self._ttl_ms = int(required("ttl", to_ms("ttl", ttl, None)))
         self._open: list[Block] = []
 
@@ -109,7 +109,8 @@ class _BlockLock:
         while True:
             session = await self._client.session(ttl_ms=self._ttl_ms)
             try:
-                return Block(self._identity, owner, await self._lock.acquire(session), session)
+                hold = await self._lock.acquire(session, 0 if self._timeout_ms == 0 else None)
+                return Block(self._identity, owner, hold, session)
             except SessionLost:
                 self._free(session)  # and wait again, at the end of the line
             except BaseException:

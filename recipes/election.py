@@ -21,12 +21,19 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, RangeReply, SortOrder, SortTarget
+from coord.protocol.requests import Compare, RangeReply
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
-from coord.recipes.parts.line import Entered, is_place, lease_name, read_first, wait_in_line
+from coord.recipes.parts.interfaces import KeptLease, KeyStore
+from coord.recipes.parts.line import (
+    Entered,
+    is_leased_place,
+    lease_name,
+    longer,
+    read_first,
+    wait_in_line,
+)
 from coord.recipes.parts.waits import until_gone, while_kept
 
 
@@ -143,23 +150,22 @@ class Election:
     async def leader(self) -> Leader | None:
         """Return the current leader, or None.
 
-        One linearizable read, and one more for each older candidate of an election whose prefix
-        begins with this one.
+        One linearizable read, and a few more if older keys under the prefix are no candidates.
         """
-        reply = await self._client.get(
-            self._prefix,
-            prefix=True,
-            limit=1,
-            sort_target=SortTarget.CREATE,
-            sort_order=SortOrder.ASCEND,
-        )
-        first = only(reply)
-        while first is not None and not self._is_place(first):
-            later = read_first(self._prefix, first.create_revision + 1)
-            (found,) = (await self._client.txn(success=[later])).replies
-            assert isinstance(found, RangeReply)
-            first = only(found)
-        return None if first is None else _leader(first)
+        since, limit = 0, 1
+        while True:
+            reading = read_first(self._prefix, since, limit)
+            (page,) = (await self._client.txn(success=[reading])).replies
+            assert isinstance(page, RangeReply)
+            first = next(filter(self._is_place, page.kvs), None)
+            if first is not None and limit == 1:
+                return _leader(first)
+            if first is not None:
+                since, limit = first.create_revision, 1  # for its value
+            elif page.more:
+                since, limit = page.kvs[-1].create_revision + 1, longer(limit)
+            else:
+                return None
 
     async def observe(self) -> AsyncGenerator[Leader, None]:
         """Yield the current leader, then each later leader and proclamation, in order.
@@ -179,8 +185,8 @@ class Election:
                 await line.change()
 
     def _is_place(self, kv: KeyValue) -> bool:
-        """Exclude the keys of elections whose prefix begins with this one."""
-        return is_place(self._prefix, kv.key)
+        """Exclude data, and the keys of elections whose prefix begins with this one."""
+        return is_leased_place(self._prefix, kv)
 
 
 def _leader(kv: KeyValue) -> Leader:

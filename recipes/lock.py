@@ -23,19 +23,19 @@ from coord.client import ops
 from coord.client.ops import Text
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
+from coord.recipes.mirror import PAGE_KEYS as PAGE_KEYS  # released here
+from coord.recipes.mirror import read_all
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import (
     Entered,
-    is_place,
+    is_leased_place,
     line_of,
     nearest_ahead,
     read_first,
     wait_in_line,
 )
-from coord.recipes.parts.waits import check_timeout, within
-
-PAGE_KEYS = 1000
+from coord.recipes.parts.waits import check_wait, within
 
 
 @frozen
@@ -87,7 +87,7 @@ class Lock:
         Args:
             session: the place in line is under its lease. A session that already waits or holds
                 keeps its place.
-            timeout: longest wait; None for no limit.
+            timeout: longest wait; None for no limit, 0 to take it only if it is free.
 
         Raises:
             StillHeld: others held it until the deadline; no place in line is left behind.
@@ -95,8 +95,8 @@ class Lock:
             SessionLost: the session ended, and with it the place in line.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        check_timeout(timeout_ms)
-        return await within(timeout_ms, self._take(session, patient=True))
+        check_wait(timeout_ms)
+        return await within(timeout_ms, self._take(session, patient=timeout_ms != 0))
 
     async def try_acquire(self, session: KeptLease) -> Hold | None:
         """Take the lock if it is free and nobody waits, else return None and leave no place.
@@ -107,9 +107,9 @@ class Lock:
         return await self._take(session, patient=False)
 
     async def contenders(self) -> tuple[Contender, ...]:
-        """Return the holder, then the waiting sessions in order, from the first 1,000 keys."""
-        found = await self._client.get(self._folder, prefix=True, limit=PAGE_KEYS)
-        line = sorted(filter(self._is_place, found.kvs), key=lambda kv: kv.create_revision)
+        """Return the holder, then the waiting sessions in order."""
+        found, _ = await read_all(self._client, self._folder, prefix=True)
+        line = sorted(filter(self._is_place, found.values()), key=lambda kv: kv.create_revision)
         return tuple(Contender(kv.key, kv.value, kv.create_revision, kv.lease) for kv in line)
 
     async def _take(self, session: KeptLease, *, patient: bool) -> Hold | None:
@@ -131,5 +131,5 @@ class Lock:
         return await self._holds.take(session, key, self._value, reads, turn_come)
 
     def _is_place(self, kv: KeyValue) -> bool:
-        """Exclude the keys of locks with names like NAME/something."""
-        return is_place(self._folder, kv.key)
+        """Exclude data, and the keys of locks with names like NAME/something."""
+        return is_leased_place(self._folder, kv)

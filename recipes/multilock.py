@@ -28,7 +28,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.recipes.parts.waits import check_timeout, given_up
+from coord.recipes.parts.waits import check_wait, given_up, within
 
 
 class MultiHold:
@@ -122,7 +122,9 @@ class MultiLock:
             SessionLost: the session ended; none is held.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        check_timeout(timeout_ms)
+        check_wait(timeout_ms)
+        if timeout_ms == 0:
+            return await within(timeout_ms, self.try_acquire(session))
         held: list[Hold] = []
         try:
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):

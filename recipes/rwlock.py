@@ -27,13 +27,13 @@ from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import (
     Entered,
-    is_place,
+    is_leased_place,
     line_of,
     nearest_ahead,
     read_first,
     wait_in_line,
 )
-from coord.recipes.parts.waits import check_timeout, within
+from coord.recipes.parts.waits import check_wait, within
 
 READ = b"read/"
 WRITE = b"write/"
@@ -82,8 +82,8 @@ class RWLock:
             SessionLost: the session ended, and with it the place in line.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        check_timeout(timeout_ms)
-        return await within(timeout_ms, self._read(session, patient=True))
+        check_wait(timeout_ms)
+        return await within(timeout_ms, self._read(session, patient=timeout_ms != 0))
 
     async def try_read(self, session: KeptLease) -> Hold | None:
         """Hold it for reading if that is possible at once, else return None and leave no place."""
@@ -108,11 +108,11 @@ class RWLock:
             Misuse: this session holds it for reading; release that first.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        check_timeout(timeout_ms)
+        check_wait(timeout_ms)
 
         async def writing() -> Hold | None:
             await self._check_not_reading(session)
-            return await self._write(session, patient=True)
+            return await self._write(session, patient=timeout_ms != 0)
 
         return await within(timeout_ms, writing())
 
@@ -128,7 +128,7 @@ class RWLock:
         excluding = self._folder + WRITE
 
         def blocks(kv: KeyValue) -> bool:
-            return is_place(excluding, kv.key)
+            return is_leased_place(excluding, kv)
 
         return await self._take(session, READ, excluding, blocks, patient=patient)
 
@@ -136,7 +136,7 @@ class RWLock:
         reading, writing = self._folder + READ, self._folder + WRITE
 
         def blocks(kv: KeyValue) -> bool:
-            return is_place(reading, kv.key) or is_place(writing, kv.key)
+            return is_leased_place(reading, kv) or is_leased_place(writing, kv)
 
         return await self._take(session, WRITE, self._folder, blocks, patient=patient)
 

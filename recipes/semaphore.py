@@ -29,7 +29,8 @@ from coord.recipes.errors import LimitMismatch, SessionLost, session_lost
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.line import Entered, Place, lease_name, line_of
-from coord.recipes.parts.waits import check_timeout, while_kept, within
+from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.waits import check_wait, while_kept, within
 
 LIMIT_MAX = 10_000
 HOLDS = b"holds"  # value of a place that had to wait and now has a permit
@@ -90,8 +91,8 @@ class Semaphore:
                 behind.
         """
         timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        check_timeout(timeout_ms)
-        return await within(timeout_ms, self._take(session, patient=True))
+        check_wait(timeout_ms)
+        return await within(timeout_ms, self._take(session, patient=timeout_ms != 0))
 
     async def try_acquire(self, session: KeptLease) -> Hold | None:
         """Take a permit if one is free. Otherwise, return None and leave no place in line."""
@@ -99,15 +100,17 @@ class Semaphore:
 
     async def in_use(self) -> int:
         """Return how many permits are held now."""
-        line = await self._client.get(self._folder, prefix=True, count_only=True)
-        return min(line.count, self.limit)
+        places = 0
+        async for page in Pages(self._client, self._folder, limit=LIMIT_MAX, keys_only=True):
+            places += sum(1 for kv in page.kvs if kv.lease)
+        return min(places, self.limit)
 
     async def _take(self, session: KeptLease, *, patient: bool) -> Hold | None:
         async def turn_come(entered: Entered) -> bool:
             line, *_, stored = entered.answers
             self._check_limit(stored)
             assert isinstance(line, RangeReply)
-            # A new place is the last in line, so the count at its revision is its rank.
+            # A new place is the last in line, so its rank is at most the count at its revision.
             if entered.is_new and line.count <= self.limit:
                 return True
             return await self._wait(session, entered.place, patient)
@@ -153,9 +156,11 @@ class Semaphore:
             await self._wake_next(session, place)
         return True
 
-    async def _read_line(self, place: Place) -> tuple[KeyValue, list[KeyValue], int]:
+    async def _read_line(
+        self, place: Place, *, is_whole: bool = False
+    ) -> tuple[KeyValue, list[KeyValue], int]:
         """Return the own place, the first N places ahead with the nearest one, and the revision."""
-        first = self._ahead(place, self.limit, SortOrder.ASCEND)
+        first = self._ahead(place, 0 if is_whole else self.limit, SortOrder.ASCEND)
         nearest = self._ahead(place, 1, SortOrder.DESCEND)
         reply = await self._client.txn(success=[ops.get(place.key), first, nearest])
         own, early, last = reply.replies
@@ -164,9 +169,11 @@ class Semaphore:
         assert isinstance(last, RangeReply)
         if not own.kvs or own.kvs[0].create_revision != place.token:
             raise SessionLost
-        ahead = list(early.kvs)
-        if last.kvs and last.kvs[0].key not in {kv.key for kv in ahead}:
-            ahead.append(last.kvs[0])
+        found = (*early.kvs, *last.kvs)
+        if not is_whole and not all(kv.lease for kv in found):  # data among the places
+            return await self._read_line(place, is_whole=True)
+        ahead = list({kv.key: kv for kv in found if kv.lease}.values())
+        del ahead[self.limit : -1]
         return own.kvs[0], ahead, reply.revision
 
     def _ahead(self, place: Place, limit: int, order: SortOrder) -> TxnOp:
@@ -174,6 +181,7 @@ class Semaphore:
             self._folder,
             prefix=True,
             limit=limit,
+            keys_only=True,
             sort_target=SortTarget.CREATE,
             sort_order=order,
             max_create_revision=place.token - 1,

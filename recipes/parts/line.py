@@ -27,10 +27,11 @@ from coord.protocol.requests import (
     TxnOp,
 )
 from coord.recipes.errors import SessionLost, session_ends, session_lost
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
+from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.waits import until_gone, while_kept
 
 ID_DIGITS = 16  # of a lease at the end of a key
+PAGE_KEYS = 4096  # the longest read in search of a place among other keys
 _LEASE = re.compile(rb"[0-9a-f]{1,16}")  # etcd omits leading zeros
 
 
@@ -85,8 +86,19 @@ def line_of(name: Text) -> bytes:
 
 
 def is_place(folder: bytes, key: bytes) -> bool:
-    """Tell whether `key` is a place of `folder`: the folder and a lease, with nothing below."""
+    """Tell whether `key` has the form of a place: the folder and a lease, with nothing below."""
     return key.startswith(folder) and _LEASE.fullmatch(key, len(folder)) is not None
+
+
+def is_leased_place(folder: bytes, kv: KeyValue) -> bool:
+    """Tell whether a key stands in the line of `folder`, unlike data such as NAME/1234.
+
+    Such a key has a lease, and is named after it or, for a further thread, by as many other digits.
+    """
+    if not (kv.lease and is_place(folder, kv.key)):
+        return False
+    name = kv.key[len(folder) :]
+    return len(name) == ID_DIGITS or int(name, 16) == kv.lease
 
 
 def lease_name(lease: int) -> bytes:
@@ -94,12 +106,13 @@ def lease_name(lease: int) -> bytes:
     return f"{lease:0{ID_DIGITS}x}".encode()
 
 
-def read_first(folder: bytes, since: int = 0) -> TxnOp:
-    """Build the read of the oldest key under `folder` created at revision `since` or later."""
+def read_first(folder: bytes, since: int = 0, limit: int = 1) -> TxnOp:
+    """Build the read of the oldest keys under `folder` created at revision `since` or later."""
     return ops.get(
         folder,
         prefix=True,
-        limit=1,
+        limit=limit,
+        keys_only=limit > 1,
         sort_target=SortTarget.CREATE,
         sort_order=SortOrder.ASCEND,
         min_create_revision=since,
@@ -160,7 +173,7 @@ async def nearest_ahead(
     Raises:
         SessionLost: the place no longer exists.
     """
-    newest = place.token - 1
+    newest, limit = place.token - 1, 1
     while True:
         reply = await client.txn(
             success=[
@@ -168,7 +181,8 @@ async def nearest_ahead(
                 ops.get(
                     folder,
                     prefix=True,
-                    limit=1,
+                    limit=limit,
+                    keys_only=limit > 1,
                     sort_target=SortTarget.CREATE,
                     sort_order=SortOrder.DESCEND,
                     max_create_revision=newest,
@@ -180,12 +194,16 @@ async def nearest_ahead(
         assert isinstance(ahead, RangeReply)
         if not own.kvs or own.kvs[0].create_revision != place.token:
             raise SessionLost
-        found = only(ahead)
-        if found is None:
-            return None
-        if blocks(found):
+        if (found := next(filter(blocks, ahead.kvs), None)) is not None:
             return found, reply.revision
-        newest = found.create_revision - 1
+        if not ahead.more:
+            return None
+        newest, limit = ahead.kvs[-1].create_revision - 1, longer(limit)
+
+
+def longer(limit: int) -> int:
+    """Return the length of the next read, after one that has found no place."""
+    return min(16 * limit, PAGE_KEYS)
 
 
 async def wait_in_line(

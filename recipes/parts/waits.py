@@ -98,16 +98,19 @@ async def until_gone(
 async def within(timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
     """Await `taking` for at most `timeout_ms` milliseconds, or without limit if None.
 
+    With 0, `taking` must not wait for others, and returns None if it would have to.
+
     Raises:
         StillHeld: others held it until the deadline; `taking` was cancelled and has cleaned up.
         Unavailable: no member answered before the deadline; `taking` was cancelled.
     """
     try:
-        async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+        async with asyncio.timeout(timeout_ms / 1000 if timeout_ms else None):
             taken = await taking
     except TimeoutError as error:
         raise given_up(error) from None
-    assert taken is not None
+    if taken is None:
+        raise StillHeld("others hold it")
     return taken
 
 
@@ -123,3 +126,9 @@ def check_timeout(timeout_ms: float | None) -> None:
     """Raise Misuse if the timeout is not positive."""
     if timeout_ms is not None and not timeout_ms > 0:
         raise Misuse(f"timeout_ms {timeout_ms} must be more than 0", ErrorCode.INVALID_OPTION)
+
+
+def check_wait(timeout_ms: float | None) -> None:
+    """Raise Misuse if the longest wait for a lock is negative."""
+    if timeout_ms is not None and not timeout_ms >= 0:
+        raise Misuse(f"timeout_ms {timeout_ms} must be 0 or more", ErrorCode.INVALID_OPTION)

@@ -338,9 +338,9 @@ def test_bad_names_are_misuse(name: str) -> None:
         Lock(LocalCluster().client(), name)
 
 
-@pytest.mark.parametrize("timeout_ms", [0, -1, float("nan")])
+@pytest.mark.parametrize("timeout_ms", [-1, float("nan")])
 @in_loop
-async def test_a_time_that_is_not_positive_is_misuse(timeout_ms: float) -> None:
+async def test_a_time_that_is_negative_is_misuse(timeout_ms: float) -> None:
     client = LocalCluster().client()
     async with client.session() as session:
         with pytest.raises(Misuse):
