@@ -7,22 +7,16 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import pause_before_retry as pause_before_retry
 from coord.client.tasks import first_of as first_of
-from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
+from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind
 from coord.recipes.errors import StillHeld, StorageUnavailable, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 
 T = TypeVar("T")
-RETRY_S = 0.2
-
-
-async def pause_before_retry(error: CoordError, pause_s: float) -> None:
-    """Wait after an error that may pass; raise it again if the client was closed."""
-    if error.code is ErrorCode.STOPPING:
-        raise error
-    await asyncio.sleep(pause_s)
 
 
 async def through_outages(session: KeptLease, attempt: Callable[[], Awaitable[T]]) -> T:
@@ -33,7 +27,7 @@ async def through_outages(session: KeptLease, attempt: Callable[[], Awaitable[T]
         except Unavailable as error:
             if not getattr(session, "patient", False) or isinstance(error, StorageUnavailable):
                 raise
-            await pause_before_retry(error, RETRY_S)
+            await pause_before_retry(error)
 
 
 async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:

@@ -1,0 +1,58 @@
+"""Repeats a request until the cluster answers.
+
+The client itself tries each request until its timeout. Background work has nobody to raise that
+timeout to, so it asks again for as long as it runs. Only a closed client ends that.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import NoReturn, TypeAlias, TypeVar
+
+from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
+
+T = TypeVar("T")
+RETRY_S = 0.2  # avoids a busy loop where a request fails at once
+OUTAGE = (Unavailable, MaybeDone)
+
+OnError: TypeAlias = Callable[[CoordError], object]
+"""Is told each error before the pause. It may log it, note a doubt, or raise to give up."""
+Errors: TypeAlias = type[CoordError] | tuple[type[CoordError], ...]
+
+
+async def until_answered(
+    request: Callable[[], Awaitable[T]], on_error: OnError | None = None, *, on: Errors = OUTAGE
+) -> T:
+    """Return the result of `request()`, which is called again after each error of the kinds `on`.
+
+    By default that includes `MaybeDone`, so a repetition must do no harm.
+
+    Raises:
+        CoordError: the client was closed, or the error is of another kind.
+    """
+    while True:
+        try:
+            return await request()
+        except on as error:
+            if on_error is not None and not is_closed(error):
+                on_error(error)
+            await pause_before_retry(error)
+
+
+async def keep_running(
+    step: Callable[[], Awaitable[object]], on_error: OnError | None = None, *, on: Errors = OUTAGE
+) -> NoReturn:
+    """Await `step()` again and again, also through outages; see `until_answered`."""
+    while True:
+        await until_answered(step, on_error, on=on)
+
+
+async def pause_before_retry(error: CoordError, pause_s: float = RETRY_S) -> None:
+    """Wait after an error that may pass; raise it again if the client was closed."""
+    if is_closed(error):
+        raise error
+    await asyncio.sleep(pause_s)
+
+
+def is_closed(error: CoordError) -> bool:
+    """Tell whether an error says that the client was closed, so that no repetition can succeed."""
+    return error.code is ErrorCode.STOPPING
