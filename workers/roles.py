@@ -15,7 +15,6 @@ from coord.client.auth import permission
 from coord.client.ops import prefix_end
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.durable import UNDO
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.functions import last_functions_key
 from coord.workers.jobs.keys import KeyLayout, unique_of
 from coord.workers.jobs.names import PIPELINE_GROUPS, check_name
@@ -75,11 +74,11 @@ def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...
     """May send signals to durable functions, with queues only to those; may read no job.
 
     It reads the receipts of idempotency keys, and the workers with their functions, which tell
-    whether a signal must be encrypted. Programs of 0.4.0 encrypt only if they can read the feature.
+    whether a signal must be encrypted.
     """
     at = KeyLayout(space)
     starts = [*map(_id_start, queues)] or [b""]
-    about = (at.workers, at.feature(Feature.SIGNALS.value), at.functions, last_functions_key(at))
+    about = (at.workers, at.feature("signals"), at.functions, last_functions_key(at))
     return (
         *(permission("write", at.signals + each, prefix=True) for each in starts),
         *(permission("readwrite", at.receipts + each, prefix=True) for each in starts),

@@ -25,7 +25,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match
 
-OLDEST_PEER = (0, 4)  # the oldest release whose workers can run beside this one
+OLDEST_PEER = (0, 5)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
 KINDS_MAX = 16  # kinds of left jobs in the first read of a queue
 ITEMS_MAX = 1000  # jobs read per kind

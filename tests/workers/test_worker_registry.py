@@ -45,7 +45,7 @@ async def test_a_worker_is_on_the_roll_for_as_long_as_its_session_lasts() -> Non
     assert await living_workers(client, PLACES) == []
 
 
-@pytest.mark.parametrize(("version", "waits"), [("0.3.0", True), ("0.4.0", False), ("1.0", False)])
+@pytest.mark.parametrize(("version", "waits"), [("0.4.0", True), ("0.5.0", False), ("1.0", False)])
 @in_loop
 async def test_a_worker_takes_no_jobs_beside_one_that_is_too_old(version: str, waits: bool) -> None:
     client = LocalCluster().client()
@@ -57,7 +57,7 @@ async def test_a_worker_takes_no_jobs_beside_one_that_is_too_old(version: str, w
             entering = asyncio.create_task(registration.enter())
             await settle()
         assert entering.done() is not waits
-        assert any("runs coord 0.3.0" in each["event"] for each in logs) is waits
+        assert any(f"runs coord {version}" in each["event"] for each in logs) is waits
         await client.delete(PLACES.workers + b"old")
         assert await entering
 

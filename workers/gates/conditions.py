@@ -271,11 +271,6 @@ def store_leaves(condition: Condition | None) -> list[StoreLeaf]:
     return list(dict.fromkeys(leaf for leaf in leaves(condition) if isinstance(leaf, StoreLeaf)))
 
 
-def needs_repairs(condition: Condition | None) -> bool:
-    """Tell whether it has a leaf that workers without `Feature.REPAIRS` cannot read."""
-    return any(isinstance(leaf, NoneDead | Arrived | RunDone) for leaf in leaves(condition))
-
-
 def sufficient_leaves(condition: Condition | None) -> list[Leaf]:
     """Return the leaves of which each alone makes a condition hold; none for None."""
     if condition is None:

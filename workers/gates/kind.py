@@ -10,7 +10,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.chore import forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
-from coord.workers.gates.conditions import leaves, needs_repairs, signal_names_of
+from coord.workers.gates.conditions import leaves, signal_names_of
 from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import (
     Gate,
@@ -22,8 +22,8 @@ from coord.workers.gates.gate import (
     encode,
 )
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.filling import CallKeys
+from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Kind
@@ -81,9 +81,7 @@ class GateKind(Kind[Gate]):
             ]
         else:
             await check_pipelines_exist(self._client, places.space, leaves(new.condition))
-            if new.timeout or needs_repairs(new.condition):
-                what = "a gate with a timeout, Arrived or NoneDead"
-                await Features(self._client, places.space).require(Feature.REPAIRS, what)
+            await FormatLevel(self._client, places.space).check(new)
             for doubt in await doubts(self._client, places.space, new.condition):
                 log.warning("gate %s: %s", name, doubt)
             steps += await self._defining(old, decode(kv.value, GateState) if kv else None, new, by)

@@ -11,5 +11,5 @@ quota, quota_usage, quota_guard how much a queue may hold, and how a producer ke
 receipts                        what makes a repeated request harmless
 isolation                       the keys and groups that belong to one queue
 bulk_transitions                the most frequent transitions, for many jobs in one operation
-features, functions             what the living workers support, for rolling upgrades
+format_level, functions         what the living workers support, for rolling upgrades
 """

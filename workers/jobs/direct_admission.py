@@ -153,12 +153,8 @@ class KnownLimits:
         if not self._are_rates_refused and any(it.terms and it.terms.rate for it in rules):
             self._are_rates_refused = True
         else:
-            self.pause()
+            self._is_refused = True
         return True
-
-    def pause(self) -> None:
-        """Leave all admissions to the steward for a while."""
-        self._is_refused = True
 
     def _forget_refusals(self) -> None:
         if (now_unix_ms := self._timer.now_unix_ms()) not in self._trusted_ms:

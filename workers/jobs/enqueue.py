@@ -45,7 +45,6 @@ from coord.workers.jobs.debounce import (
 )
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.filling import CallMarks
 from coord.workers.jobs.isolation import explain_denial
 from coord.workers.jobs.job import JobId, encode_job, rank
@@ -96,6 +95,8 @@ async def try_enqueue(site: Site, new: NewJob) -> JobId | None:
         DuplicateJob, Misuse: see `JobStore.enqueue`.
     """
     known, move = _as_last_known(site, new)
+    if new.origin is None:
+        await site.levels.check(new.job)
     reply = await _try_admitting(site, known, move) or await _try(site, known, move)
     if reply.succeeded:
         return made_id(new, reply.replies[0])
@@ -121,9 +122,6 @@ async def _try_admitting(site: Site, new: NewJob, move: Move) -> TxnReply | None
     if not new.job.limits or (step := site.limits.admitting(new, move)) is None:
         return None
     try:
-        if not await site.features.is_known(Feature.DIRECT_ADMISSION):
-            site.limits.pause()
-            return None
         reply = await site.quotas.txn((new,), move.compare, (step,), obstacles(site, new))
     except CoordError as error:
         if not site.limits.give_up(new, error):
@@ -507,6 +505,7 @@ class _Batch:
         uniques = sorted(chunk.uniques)
         obstacles = self._obstacles(queues, uniques)
         news = [placed.new for placed in chunk.placed]
+        await self._site.levels.check(*(new.job for new in news))
         try:
             if self.pending or self._built:
                 await self.marks.put(max((new.quota_wait_ms for new in news), default=0))

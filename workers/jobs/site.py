@@ -6,7 +6,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.direct_admission import KnownLimits
-from coord.workers.jobs.features import Features
+from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.quota_guard import QuotaGuard
 
@@ -21,13 +21,13 @@ class Site:
     places: KeyLayout
     timer: Timer
     leases: ExpiryLeases
-    features: Features = field(init=False)
+    levels: FormatLevel = field(init=False)
     quotas: QuotaGuard = field(init=False)
     limits: KnownLimits = field(init=False)
 
-    @features.default
-    def _no_features(self) -> Features:
-        return Features(self.client, self.places)
+    @levels.default
+    def _no_levels(self) -> FormatLevel:
+        return FormatLevel(self.client, self.places, self.timer)
 
     @quotas.default
     def _no_quotas(self) -> QuotaGuard:

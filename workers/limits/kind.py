@@ -10,7 +10,7 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import Move
@@ -79,11 +79,9 @@ class LimitKind(Kind[Limit]):
         """Return a rule as this user stores it.
 
         Raises:
-            Refused: it has a cost, and a worker of an older version is running.
+            Refused: it is above the format level of the space.
         """
-        if rule.cost:
-            features = Features(self.client, self.places)
-            await features.require(Feature.LIMIT_COSTS, "a limit with a cost")
+        await FormatLevel(self.client, self.places).check(rule)
         return encode_rule(rule, await user_of(self.client))
 
     def steps(self, name: str, value: bytes | None) -> list[TxnOp]:

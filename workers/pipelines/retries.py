@@ -9,7 +9,6 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.paging import read_keys
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineRuns, UnknownPipeline
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines import start
@@ -101,7 +100,6 @@ async def _as_started(site: Site, definition: Pipeline, run: Run) -> Pipeline:
     """Return a definition as it would have been stored for a run."""
     check(definition)
     await start.check_gates(site.client, site.places, definition)
-    await site.features.require(Feature.REPAIRS, "a retry with another definition")
     if run.info is not None:
         return start.fix_times(definition, run.info.due_unix_ms, run.info.zone)
     if definition.has_run_times:

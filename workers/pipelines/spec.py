@@ -23,7 +23,6 @@ from coord.workers.gates.conditions import (
     Timeout,
     as_seconds,
     leaves,
-    needs_repairs,
     signal_names_of,
     store_leaves,
 )
@@ -327,18 +326,6 @@ class Pipeline(
         """What its gates wait for outside of the pipeline, without duplicates."""
         found = (leaf for stage in self.stages for leaf in store_leaves(stage.gate))
         return list(dict.fromkeys(found))
-
-    @property
-    def needs_repairs(self) -> bool:
-        """Whether it has a field that workers without `Feature.REPAIRS` cannot read."""
-        return bool(self.timeout or not self.fail_fast) or any(
-            at.inputs
-            or at.skip_if != "any"
-            or at.gate_timeout
-            or at.removes is not None
-            or needs_repairs(at.gate)
-            for at in self.stages
-        )
 
     @property
     def has_run_times(self) -> bool:

@@ -23,7 +23,7 @@ from coord.workers.gates.conditions import refuse_seconds, time_text, timeout_ms
 from coord.workers.gates.doubts import doubts
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.errors import QuotaExceeded
-from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
@@ -112,17 +112,13 @@ async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -
     """Refuse a valid pipeline that would not work in this space, and warn of doubtful gates.
 
     Raises:
-        Refused: a worker of an older version is running, which could not read the pipeline.
+        Refused: the pipeline is above the format level of the space.
         UnknownPipeline: a gate waits for the id of a pipeline that does not exist.
         Misuse: a gate has a time in seconds.
     """
     for stage in pipeline.stages:
         refuse_seconds(f"stage {stage.name!r}", stage.gate)
-    if pipeline.needs_repairs:
-        what = (
-            "a pipeline with fail_fast=False, a timeout, inputs, skip_if, removes or new conditions"
-        )
-        await Features(client, places).require(Feature.REPAIRS, what)
+    await FormatLevel(client, places).check(pipeline)
     if leaves := pipeline.store_leaves:
         await check_pipelines_exist(client, places, leaves)
     own = {call.queue for stage in pipeline.stages for call in stage.calls}

@@ -20,7 +20,6 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.jobs.cancellation import cancelled
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import record_outcome
@@ -178,22 +177,20 @@ class Stepper:
         reads = limit_reads(self._site.places, batch.queues)
         steps = batch.steps
         if batch.stage.state is StageState.OPEN:
-            steps += await self._filling(at, stage, batch.filled)
+            steps += self._filling(at, stage, batch.filled)
         found = await self._commit(at, after, steps, batch.compare, reads)
         limited = {queue for queue, limit in zip(batch.queues, found, strict=False) if limit.kvs}
         self._limited |= limited
         return bool(limited)
 
-    async def _filling(self, at: _At, stage: str, queues: Iterable[str]) -> tuple[TxnOp, ...]:
+    def _filling(self, at: _At, stage: str, queues: Iterable[str]) -> tuple[TxnOp, ...]:
         """Return the marks by which conditions wait for the rest of a stage's jobs."""
-        if not await all_know(self._site.client, self._site.places, Feature.REPAIRS):
-            return ()  # a steward of an older version would never delete them
         prefix = self._places.filling(at.id, stage)
         return tuple(ops.put(prefix + queue.encode(), queue + "/") for queue in queues)
 
     async def _revive(self, at: _At, stage: str, jobs: list[str]) -> None:
         queues = sorted({JobId.parse(job).queue for job in jobs})[:JOBS_AT_ONCE]
-        if len(jobs) > 1 and (marks := await self._filling(at, stage, queues)):
+        if len(jobs) > 1 and (marks := self._filling(at, stage, queues)):
             await self._site.client.txn(self._guards(at), marks)
         try:
             await StageJobs(self._term, self._site, at.id, stage, self._children).put_back(jobs)

@@ -46,8 +46,7 @@ class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         working_days: leave out weekends: those of the region in `holidays`, else Saturday and
             Sunday.
         days_off: what was looked up for `holidays`, as a compressed bitmap; set when it is saved.
-        gaps: what `skip` and `pause(until=...)` leave out. Programs of 0.4.0 cannot read a calendar
-            with gaps, so none can lose them in an edit.
+        gaps: what `skip` and `pause(until=...)` leave out.
     """
 
     first_day: date | None = None

@@ -31,7 +31,6 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.errors import NothingToRetry, PipelineRuns
 from coord.workers.jobs.cancellation import WAITING, cancelled, undoing
 from coord.workers.jobs.events import emit
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
@@ -44,14 +43,12 @@ from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.dropped import dropped_event, dropped_since, with_dropped
 from coord.workers.schedules.expiry import expiring, expiry_unix_ms
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     active_job,
     read_schedules,
     refusal_event,
-    seen_with,
     skip_events,
     take,
 )
@@ -96,7 +93,6 @@ class _Scheduler:
         self._places = ScheduleKeys(term.places)
         self._leases = ExpiryLeases(term.client, timer)
         self._agenda = Agenda()
-        self._is_upgraded = False
         self._wakeup = asyncio.Event()
         self._cache = ScheduleCache(term.client, self._places, self._check_now)
 
@@ -155,7 +151,7 @@ class _Scheduler:
         moves: list[Move] = []
         for each in await self._knowing(names):
             known = await self._noting_retry(await self._without_ended_pipeline(each))
-            step = await self._report_dropped(known) or await self._step(known)
+            step = await self._step(known)
             if step is None:
                 assert known.state is not None
                 self._cache.remember(known)
@@ -203,46 +199,14 @@ class _Scheduler:
         holder = Interval(run.info.due_unix_ms, Cause.RUN, 0, run.info.previous_unix_ms)
         return evolve(known, state=msgspec.structs.replace(state, holder=holder))
 
-    async def _all_upgraded(self) -> bool:
-        if not self._is_upgraded:
-            term = self._term
-            self._is_upgraded = await all_know(term.client, term.places, Feature.REPAIRS)
-        return self._is_upgraded
-
-    async def _report_dropped(
-        self, known: ScheduleSnapshot
-    ) -> tuple[ScheduleSnapshot, Move] | None:
-        """Return the step that reports the due times which 0.4.0 has dropped, if any."""
-        count, due_unix_ms = await dropped_since(self._term.client, self._places, known)
-        if not count:
-            return None
-        assert known.state is not None
-        now = self._timer.now_unix_ms()
-        state = with_dropped(known.state, count, now)
-        event = dropped_event(known.schedule, count, due_unix_ms, now)
-        log.warning(event.cause, schedule=known.schedule.name)
-        move, _ = take(self._places, known, Plan(state, backfill=known.backfill), now)
-        if await self._all_upgraded():
-            move = Move(move.compare, (*move.ops, emit(self._term.places, event)))
-        return evolve(known, state=state), move
-
     async def _step(self, known: ScheduleSnapshot) -> tuple[ScheduleSnapshot, Move] | None:
         """Return the next step of a schedule and its data afterwards; None if there is no step."""
         now = self._timer.now_unix_ms()
         state = known.state or ScheduleState(settled_unix_ms=now)
         standing = None if known.schedule.overlap is Overlap.ALLOW else known.standing
-        may_owe = state.holder is not None and await self._all_upgraded()
-        made = plan(
-            known.schedule,
-            state,
-            standing,
-            known.backfill,
-            now,
-            running=known.running,
-            may_owe=may_owe,
-        )
+        made = plan(known.schedule, state, standing, known.backfill, now, running=known.running)
         if made is None:
-            if known.state is not None and known.seen == seen_with(known, state):
+            if known.state is not None:
                 return None
             made = Plan(state, backfill=known.backfill)
         made, retries, refusals = await self._with_retries(known.schedule, made, now)
@@ -255,7 +219,7 @@ class _Scheduler:
             made = Plan(msgspec.structs.replace(made.state, missed=missed), backfill=made.backfill)
             move, state = take(self._places, known, made, now)
         events = [*skip_events(self._places, known, state, now), *refusals]
-        if events and await self._all_upgraded():
+        if events:
             move = Move(move.compare, (*move.ops, *events))
         if made.cancel:
             assert standing is not None
@@ -317,7 +281,7 @@ class _Scheduler:
         elif known.backfill is not None:
             self._check_now(name)
         else:
-            stored = evolve(known, state_value=encode_state(state), seen=seen_with(known, state))
+            stored = evolve(known, state_value=encode_state(state))
             self._cache.remember(stored)
             if state.owed:  # its turn may have come while the step was under way
                 self._check_now(name)

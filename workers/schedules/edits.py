@@ -28,7 +28,7 @@ from coord.workers.errors import (
 )
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.events import LifecycleEvent, emit
-from coord.workers.jobs.features import Feature, Features, all_know
+from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
@@ -43,7 +43,6 @@ from coord.workers.schedules.repeats import RUNS_COMPARED, Repeat, lost_skips, r
 from coord.workers.schedules.runs import read_firings
 from coord.workers.schedules.schedule import (
     Edit,
-    Overlap,
     Schedule,
     ScheduleState,
     decode,
@@ -146,20 +145,13 @@ class EditContext:
 
         Raises:
             Misuse: its rule is new, and never due.
-            Refused: a worker of an older version is running, which could not read it.
+            Refused: it is above the format level of the space.
         """
         if _has_new_times(old, new):
             self.check_ever_due(new)
-        if new.overlap is Overlap.QUEUE_ALL:
-            await Features(self.client, self.places.space).require(
-                Feature.REPAIRS, "overlap queue_all"
-            )
+        await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline)
-        if uses := _newer_than_0_4(new) - (_newer_than_0_4(old) if old else set()):
-            await Features(self.client, self.places.space).require(
-                Feature.PUSHES, f"a schedule with {min(uses)}"
-            )
         for warning in await self.warnings(old, new):
             (warn or partial(log.warning, "schedule %s: %s", new.name))(warning)
 
@@ -266,14 +258,12 @@ class EditContext:
         )
 
     async def _emitting(self, event: LifecycleEvent) -> list[TxnOp]:
-        """Return the operation that logs an event; none if workers or the role do not allow it."""
-        space = self.places.space
-        step = emit(space, event)
+        """Return the operation that logs an event; none if the role does not allow it."""
+        step = emit(self.places.space, event)
         with if_permitted():
             # Never true: this only asks for the permission, lest the event cost the edit.
             await self.client.txn([ops.modified(self.places.spec(event.name), "<", 0)], [step])
-            if await all_know(self.client, space, Feature.REPAIRS):
-                return [step]
+            return [step]
         log.warning("%s; no event can tell of this", event)
         return []
 
@@ -301,15 +291,6 @@ def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
     if next_due(schedule.rule, unix_ms) is None:
         detail = f"schedule {schedule.name!r}: its rule is never due any more"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-
-
-def _newer_than_0_4(schedule: Schedule) -> set[str]:
-    used = {
-        "a title or description": schedule.title or schedule.description,
-        "a skip or a pause until a time": gaps_of(schedule.rule),
-        "forget_after": schedule.forget_after_ms,
-    }
-    return {what for what, value in used.items() if value}
 
 
 def _check_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:

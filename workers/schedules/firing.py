@@ -40,9 +40,7 @@ from coord.workers.schedules.schedule import (
     Overlap,
     Schedule,
     ScheduleState,
-    Seen,
     StartedId,
-    decode,
     encode,
     rule_header,
 )
@@ -54,7 +52,7 @@ from coord.workers.schedules.stored_form import (
 )
 from coord.workers.schedules.times import interval_start, iso, next_due, previous_due
 
-SCHEDULES_MAX = 160  # per read; each needs six operations, and a transaction has at most 1024
+SCHEDULES_MAX = 160  # per read; each needs five operations, and a transaction has at most 1024
 
 log = structlog.get_logger("schedules")
 
@@ -77,7 +75,6 @@ class ScheduleSnapshot:
         backfill_revision: the revision of the last change of `backfill`; 0 if there is none.
         queue_limited: whether its whole queue is under a limit.
         running: the number of runs like `standing`; a backfill can have several.
-        seen: see `seen_with`.
     """
 
     schedule: Schedule
@@ -89,7 +86,6 @@ class ScheduleSnapshot:
     backfill_revision: int = 0
     queue_limited: bool = False
     running: int = 0
-    seen: Seen | None = None
 
 
 async def read_schedules(
@@ -114,18 +110,14 @@ async def read_schedules(
             ops.get(places.standing(name), prefix=True, limit=1),
             ops.get(places.backfill(name)),
             ops.get(places.space.queue(queue).limit, count_only=True),
-            ops.get(places.seen(name)),
         ]
     answers = iter(range_replies(await client.txn(success=reads)))
     found: dict[str, ScheduleSnapshot] = {}
     for name, queue in queues.items():
-        spec, state, standing, backfill, limit, copy = islice(answers, 6)
+        spec, state, standing, backfill, limit = islice(answers, 5)
         known = _known(places, name, only(spec), only(state), only(standing), only(backfill))
         if known is not None and known.schedule.queue == queue:
-            seen = decode(kv.value, Seen) if (kv := only(copy)) else None
-            found[name] = evolve(
-                known, queue_limited=limit.count > 0, running=standing.count, seen=seen
-            )
+            found[name] = evolve(known, queue_limited=limit.count > 0, running=standing.count)
     return found
 
 
@@ -216,17 +208,7 @@ def take(
         steps += move.ops
     steps += _trim_history(places, schedule, state) if plan.fires else []
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
-    if (seen := seen_with(known, state)) != known.seen:
-        key = places.seen(schedule.name)
-        steps.append(ops.put(key, encode(seen)) if seen else ops.delete(key))
     return Move(tuple(compare), tuple(steps)), state
-
-
-def seen_with(known: ScheduleSnapshot, state: ScheduleState) -> Seen | None:
-    """Return the copy to keep of a state; None unless 0.4.0 could drop due times uncounted."""
-    do_several_wait = len(list(islice(owed_dues(state), 2))) > 1
-    is_at_risk = do_several_wait or known.schedule.overlap is Overlap.QUEUE_ALL
-    return Seen(known.revision, state) if is_at_risk else None
 
 
 def skip_events(

@@ -2,7 +2,7 @@
 
 schedule/spec/NAME           its definition                              value: Schedule
 schedule/state/NAME          the state of its due times                  value: State
-schedule/seen/NAME           a copy of it that 0.4.0 leaves alone        value: Seen
+schedule/seen/NAME           a copy of it that only 0.5.0 writes and reads
 schedule/history/NAME/SEQ    each edit, in order                         value: Edit
 schedule/fired/NAME/N/ID     its last jobs, N is their number            value: Interval
 schedule/backfill/NAME       past due times to fire again                value: Backfill
@@ -86,7 +86,7 @@ class ScheduleKeys:
         return self.states + name.encode()
 
     def seen(self, name: str) -> bytes:
-        """Return the key of the steward's copy of its state."""
+        """Return the key of the copy of its state that 0.5.0 keeps."""
         return self.space.schedules + b"seen/" + name.encode()
 
     def history(self, name: str) -> bytes:

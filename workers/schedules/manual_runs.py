@@ -36,7 +36,6 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.encoded import is_encoded
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.intervals import Fired, Interval
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
@@ -377,9 +376,7 @@ async def start_backfill(
                 f"{len(new.intervals)} due times have parameters or a run to continue, which is "
                 "too much for one backfill; ask for less at a time"
             )
-        if any(each.params for each in new.intervals):
-            what = "a backfill of runs that have failed with parameters of their own"
-            await site_of(desk).features.require(Feature.REPAIRS, what)
+        await site_of(desk).levels.check(new)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
         if not request.again and any(times.values()):

@@ -77,7 +77,6 @@ def plan(
     now_unix_ms: int,
     *,
     running: int = 0,
-    may_owe: bool = False,
 ) -> Plan | None:
     """Return the next step of a schedule; None if there is nothing to do.
 
@@ -88,9 +87,8 @@ def plan(
         backfill: the requested backfill, if any.
         now_unix_ms: the current time.
         running: the number of runs that hold its unique key, of which a backfill can have several.
-        may_owe: whether several due times may wait; a steward of 0.4.0 would forget all but one.
     """
-    regular = _regular(schedule, state, standing, now_unix_ms, may_owe=may_owe)
+    regular = _regular(schedule, state, standing, now_unix_ms)
     if backfill is None:
         return regular
     fill = _fill(schedule, state, backfill, max(running, standing is not None))
@@ -100,12 +98,7 @@ def plan(
 
 
 def _regular(
-    schedule: Schedule,
-    state: ScheduleState,
-    standing: str | None,
-    now_unix_ms: int,
-    *,
-    may_owe: bool,
+    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
 ) -> Plan | None:
     if schedule.paused or (state.owed and paused_until(schedule.rule, now_unix_ms)):
         return None
@@ -116,7 +109,7 @@ def _regular(
     if schedule.overlap is Overlap.QUEUE_ALL:
         decided = _owe_all(schedule, sound, standing, now_unix_ms)
     else:
-        decided = _decide(schedule, sound, standing, now_unix_ms, may_owe=may_owe)
+        decided = _decide(schedule, sound, standing, now_unix_ms)
     after = decided.state
     # A pipeline is asked again at each due time, as its clean-up may be waiting for ever.
     is_asked_again = bool(schedule.pipeline) and first_owed(after) != first_owed(state)
@@ -302,12 +295,7 @@ def _put_right(state: ScheduleState, now_unix_ms: int) -> ScheduleState:
 
 
 def _decide(
-    schedule: Schedule,
-    state: ScheduleState,
-    standing: str | None,
-    now_unix_ms: int,
-    *,
-    may_owe: bool,
+    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
 ) -> "Plan":
     """Decide the due times up to now, or the first ones of them."""
     # First, so that a long outage with thousands of due times costs a single step.
@@ -332,7 +320,7 @@ def _decide(
             fires.append(interval_of(state, schedule.rule, due, Cause.DUE))
             occupied = True
             state = msgspec.structs.replace(state, skipped_in_a_row=0)
-        elif may_owe and not fires and _is_held_up_by_the_past(schedule, state, due):
+        elif not fires and _is_held_up_by_the_past(schedule, state, due):
             state = with_owed(state, schedule.rule, due, due)
         else:
             holder = state.holder if state.is_held_by_the_past else None

@@ -18,7 +18,6 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import readable_params
 from coord.workers.errors import NothingToRetry, PipelineRuns, UnknownPipeline
 from coord.workers.jobs.durable import WITH_NEW_KEYS
-from coord.workers.jobs.features import Feature
 from coord.workers.jobs.intervals import Cause, Fired, Interval, last_runs
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.role_fallback import if_permitted
@@ -159,7 +158,6 @@ class Repairs:
             if last.state != "failed":
                 raise _repeats(last, f"Its job {last.id} is {last.state}")
             raise _repeats(last, f"Continue the failed job with `coord job retry {last.id}`")
-        await self._site.features.require(Feature.REPAIRS, "continuing a failed run")
         record = replace(record, continues=str(last.id), removed=self._request.removed)
         retry = f"`coord pipeline retry {last.id}`"
         try:

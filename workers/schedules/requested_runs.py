@@ -22,7 +22,6 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.intervals import Cause, Interval, StartedId, started_id
 from coord.workers.jobs.receipts import Receipts, created_id
 from coord.workers.jobs.site import Site
@@ -59,7 +58,7 @@ async def request_run(
     """Let the steward start a run; return its id, or None if the schedule has changed meanwhile.
 
     Raises:
-        Refused: the user may not edit the schedule, or a worker of an older version is running.
+        Refused: the user may not edit the schedule.
         Unavailable: no steward has answered; nothing was started.
         MaybeDone: the answer is unknown.
     """
@@ -69,7 +68,6 @@ async def request_run(
     receipts = Receipts.written_by(client) or Receipts.of(site, place, ("", "run", token), None)
     scope, prefix = (it.removeprefix(place).decode() for it in (receipts.scope, receipts.prefix))
     key, value = place + _MARK + token.encode(), RunRequest(interval, overlap, scope, prefix)
-    await Features(client, site.places).require(Feature.PUSHES, "a run by this role")
     steps = [
         ops.put(key, msgspec.json.encode(value), lease=await site.leases.lease_for(KEPT_MS)),
         ops.put(at.state(name), known.state_value or encode_state(known.state)),

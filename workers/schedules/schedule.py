@@ -330,8 +330,8 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
         holder: the interval of the last run that took the unique key, if due times wait for it
             whatever the policy: it was requested for the past, or such runs have delayed it.
         coming: the first interval after an edit, which begins where the earlier rule has ended.
-        dropped: how many of the `missed` were waiting when a program of 0.4.0 dropped them.
-        dropped_unix_ms: when the steward has last noticed that; 0 for never.
+        dropped, dropped_unix_ms: how many of the `missed` an older program has dropped, and when;
+            they no longer change.
     """
 
     settled_unix_ms: int
@@ -355,13 +355,6 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     def is_held_by_the_past(self) -> bool:
         """Whether the last run that took the unique key was requested for the past."""
         return self.holder is not None and self.holder.is_for_the_past
-
-
-class Seen(msgspec.Struct, frozen=True):
-    """The state after the steward's last step, and the revision that its schedule had then."""
-
-    revision: int
-    state: ScheduleState
 
 
 class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -443,13 +436,12 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
-Kept = Schedule | Edit | ScheduleState | Seen | Interval | Backfill | Deadline | MissedDeadline
+Kept = Schedule | Edit | ScheduleState | Interval | Backfill | Deadline | MissedDeadline
 T = TypeVar(
     "T",
     Schedule,
     Edit,
     ScheduleState,
-    Seen,
     Interval,
     Backfill,
     Deadline,
@@ -465,7 +457,6 @@ _DECODERS: dict[type, tuple[Any, Any]] = {
         Schedule,
         Edit,
         ScheduleState,
-        Seen,
         Interval,
         Backfill,
         Deadline,

@@ -31,7 +31,6 @@ from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.intervals import Fired as Fired
 from coord.workers.jobs.intervals import decode_fired, started_id
 from coord.workers.jobs.keys import KeyLayout
@@ -317,7 +316,6 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
             Misuse: `until` has passed.
-            Refused: `until` is given, and a worker of an older version is running.
         """
         if until is None:
             return await self._switch(name, EditAuthor("pause", by, why), paused=True)
@@ -338,7 +336,7 @@ class ScheduleStore:
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
-            Refused: there is no such due time to come, or a worker of an older version is running.
+            Refused: there is no such due time to come.
         """
         schedule = (await self.find(name)).schedule
         wanted = next_due(schedule.rule, self.timer.now_unix_ms())  # once, or it could move on
@@ -603,7 +601,7 @@ class ScheduleStore:
             StillFilling: the previous backfill has not ended.
             Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
             Refused: the history is too short for `failed` or `missing`, recorded steps might be
-                repeated, or a worker of an older version is running.
+                repeated.
         """
         zone = (await self.find(name)).schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
@@ -835,9 +833,6 @@ class ScheduleStore:
     async def _add_gap(
         self, name: str, signed: EditAuthor, change: Callable[[Schedule, int], Schedule]
     ) -> int:
-        await Features(self.client, self.places.space).require(
-            Feature.PUSHES, "a skip or a pause until a time"
-        )
         now = self.timer.now_unix_ms
         return await self._desk.edit(name, signed, lambda old: change(there(old, name), now()))
 

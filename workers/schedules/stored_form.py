@@ -1,10 +1,7 @@
-"""The state and the backfill of a schedule as they are stored, for this release and for 0.4.0.
+"""The state and the backfill of a schedule as they are stored and shown.
 
-Decisions use only the records of intervals. What 0.4.0 needs of them is copied into its fields on
-writing. It drops the records whenever it writes, and only then are they made from its fields.
-
-A backfill whose runs would be wrong without its records is wrapped, so that 0.4.0 cannot read it.
-That release then neither starts its runs nor rewrites it.
+Decisions use only the records of intervals. Data of 0.4.0 have none, so theirs are made from the
+older fields, which are also still shown.
 """
 
 import msgspec
@@ -18,6 +15,8 @@ from coord.workers.schedules.times import interval_start
 
 
 class _Wrapped(msgspec.Struct, frozen=True):
+    """How 0.5.0 stores a backfill that repairs runs."""
+
     repairs: Backfill
 
 
@@ -59,9 +58,7 @@ def encode_backfill(backfill: Backfill) -> bytes:
     Raises:
         Misuse: it is too large.
     """
-    value = encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
-    needs_records = any(each.continues or each.params for each in backfill.intervals)
-    return b'{"repairs":%b}' % value if needs_records else value
+    return encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
 
 
 def decode_backfill(value: bytes) -> Backfill | None:

@@ -27,7 +27,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queue_patterns import best_match, is_pattern, queues_with
 from coord.workers.worker.announcements import Announcements
 from coord.workers.worker.held_job import Claim, claim_of
-from coord.workers.worker.previous_release import POLL_S, Turns, find_ready, wake_old_steward
+from coord.workers.worker.previous_release import POLL_S, Turns, find_ready
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
@@ -149,8 +149,7 @@ class JobClaimer:
         """Start to claim; `run` must be running."""
         self._is_open = True
         if self._ranks:
-            waking = wake_old_steward(self._client, self._settings, self._announcements.stall)
-            self._announcing = list(map(group.create_task, (self._announcements.run(), waking)))
+            self._announcing = [group.create_task(self._announcements.run())]
 
     def update_soon(self) -> None:
         """Tell the member at the end of this loop iteration how much room there is."""

@@ -1,21 +1,17 @@
-"""What a worker does only beside members or a steward of 0.4.0, during a rolling upgrade."""
+"""What a worker does only beside members of 0.4.0, during a rolling upgrade."""
 
-import asyncio
 from collections.abc import Callable, Iterable
 from itertools import count
 
 import structlog
 
-from coord.errors import MaybeDone, Unavailable
 from coord.protocol.waiting_claims import Demand
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import queues_with
 from coord.workers.worker.settings import WorkerSettings
 
 POLL_S = 0.2  # while the member cannot hold a claim, and there was no job
-STEWARD_S = 5.0
 
 log = structlog.get_logger("workers")
 
@@ -47,19 +43,3 @@ class Turns:
                 self._last[queue] = next(self._turns)
                 return self._places.queue(queue).prefix, min(max(demand.room, fitting), most)
         return None
-
-
-async def wake_old_steward(
-    client: KeyStore, settings: WorkerSettings, stall: Callable[[str], None]
-) -> None:
-    """Treat queues with parked jobs as stalled while the steward may be unable to say so."""
-    while True:
-        await asyncio.sleep(STEWARD_S)
-        try:
-            if not await all_know(client, settings.places, Feature.WAITING_CLAIMS):
-                for queue in await queues_with(
-                    client, settings.places, settings.queues, (b"parked/",)
-                ):
-                    stall(queue)
-        except (Unavailable, MaybeDone) as error:
-            log.debug("cannot look for parked jobs", worker=settings.name, error=str(error))

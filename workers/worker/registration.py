@@ -15,11 +15,12 @@ from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waits import until_gone, while_kept
-from coord.workers.jobs.features import Feature, all_know, announcing
+from coord.workers.jobs.format_level import FormatLevel, announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.holds import hold_text
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.losses import prune_tombstones, tombstone
+from coord.workers.jobs.stored_fields import NEWEST_LEVEL
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
@@ -91,8 +92,7 @@ class Registration:
         return await self._enter()
 
     async def _outlive_old_workers(self) -> None:
-        # Counting is cheap, and every release since 0.4.0 announces this feature.
-        if await all_know(self._client, self._places, Feature.ORDER):
+        if await FormatLevel(self._client, self._places).is_reached(NEWEST_LEVEL):  # it is cheap
             return
         found, revision = await read_all(self._client, self._places.workers, prefix=True)
         for kv in found.values():

@@ -30,7 +30,7 @@ from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs import transitions
 from coord.workers.jobs.durable import RECORDS, FlowKeys, Mark, marked
-from coord.workers.jobs.features import announcing
+from coord.workers.jobs.format_level import announcing
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.logs import LogPiece, encode_piece, follow_log

@@ -482,14 +482,3 @@ async def test_the_races_notice_a_mistake(
 
     with pytest.raises(AssertionError, match="exceed"):
         await race_often()
-
-
-@in_loop
-async def test_beside_a_worker_of_the_previous_release_only_the_steward_admits() -> None:
-    scene = await _with_silent_steward()
-    scene.jobs = scene.producer()
-    await scene.client.put(scene.places.workers + b"old", b"{}")
-    await scene.limits.set("a", Limit(2))
-    await scene.learn("a")
-    await scene.learn("a")
-    assert await scene.add("a") is PARKED

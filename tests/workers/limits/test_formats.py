@@ -11,7 +11,7 @@ from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Limit, LimitStore, Order, Signal
 from coord.workers.jobs.direct_admission import inviting
-from coord.workers.jobs.features import announcing
+from coord.workers.jobs.format_level import announcing
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import admit_if
@@ -22,6 +22,7 @@ from coord.workers.pipelines.spec import JobTemplate
 LEDGER = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")
+NO_LONGER_READ = {"coord/feature/metered-starts/w"}  # only 0.4.0 counts this flag
 VALUES = {
     "job": Job(
         "f", limits=LIMITS, tries=1, skip_if_dead=True, metered=True, was_claimed=True, lost=1
@@ -47,7 +48,8 @@ async def test_keys_are_written_as_in_the_golden_file():
     await world.take(admit_if(world.places, job_id, kv, job, (), metered=True))
     await world.client.txn(success=announcing(world.places, "w", 0))
     stored = (await world.client.get(b"coord/", prefix=True)).kvs
-    assert GOLDEN["keys"].items() <= {kv.key.decode(): kv.value.decode() for kv in stored}.items()
+    wanted = {key: value for key, value in GOLDEN["keys"].items() if key not in NO_LONGER_READ}
+    assert wanted.items() <= {kv.key.decode(): kv.value.decode() for kv in stored}.items()
 
 
 @in_loop

@@ -351,12 +351,6 @@ def test_a_size_that_cannot_come_fails_its_stage(kit: Kit) -> None:
     assert kit.pipelines.status(made).cause.endswith("but that stage has ended with 1")
 
 
-def test_new_fields_wait_for_all_workers(kit: Kit) -> None:
-    kit.client.put(app.places.workers + b"old", b"")
-    with pytest.raises(Refused, match="upgraded first"):
-        kit.pipelines.start(Pipeline("night", (making("load", "a"),), fail_fast=False))
-
-
 def test_the_new_fields_are_read_as_they_were_written() -> None:
     stored = (GOLDEN / "pipeline-repairs-1.json").read_bytes().strip()
     found = decode_pipeline(stored)

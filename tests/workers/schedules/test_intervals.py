@@ -25,7 +25,6 @@ from coord.workers.schedules.schedule import (
     Owed,
     Schedule,
     ScheduleState,
-    Seen,
     decode,
     encode,
 )
@@ -187,15 +186,14 @@ def test_what_is_owed_stays_small() -> None:
         edit_often(schedule, step.state)
 
 
-@pytest.mark.parametrize(("may_owe", "waiting"), [(True, [2_000, 3_000]), (False, [2_000])])
-def test_beside_older_workers_only_one_due_time_waits(may_owe: bool, waiting: list[int]) -> None:
+def test_all_due_times_wait_behind_a_backfill() -> None:
     schedule, state = (
         Schedule("s", Job("f"), Every(interval_ms=1_000)),
         ScheduleState(1_000, holder=Interval(0, Cause.BACKFILL)),
     )
-    step = plan(schedule, state, "running", None, 3_000, may_owe=may_owe)
+    step = plan(schedule, state, "running", None, 3_000)
     assert step is not None
-    assert (list(owed_dues(step.state)), step.state.skipped) == (waiting, 2 - len(waiting))
+    assert (list(owed_dues(step.state)), step.state.skipped) == ([2_000, 3_000], 0)
 
 
 def _fail_for_other_regions(kit: Kit) -> None:
@@ -293,15 +291,9 @@ def test_repairs_and_dropped_due_times_stay_readable() -> None:
     records = replace(FAILED, removed=()), Interval(6, Cause.BACKFILL, 0, 3, replaces="1" * 20)
     backfill = Backfill(1, 9, only=(3, 6), interval_starts={3: 1, 6: 3}, intervals=records)
     state = ScheduleState(10, missed=2, dropped=2, dropped_unix_ms=11)
-    assert [encode_backfill(backfill), encode_state(state), encode(Seen(7, state))] == lines
-    assert decode(lines[2], Seen) == Seen(7, state)
+    assert encode_state(state) == lines[1]
+    assert decode_backfill(encode_backfill(backfill)) == backfill
     assert (decode_backfill(lines[0]), decode_state(lines[1], RULE)) == (backfill, state)
-
-
-@pytest.mark.parametrize("record", [replace(FAILED, params=None), replace(FAILED, continues="")])
-def test_the_previous_release_cannot_take_a_repair_for_a_plain_backfill(record: Interval) -> None:
-    stored = json.loads(encode_backfill(replace(BACKFILL, intervals=(record,))))
-    assert not {"after_unix_ms", "until_unix_ms"} & stored.keys()  # it requires both
 
 
 def test_the_records_are_made_from_what_the_previous_release_keeps_of_them() -> None:

@@ -224,22 +224,6 @@ async def test_a_missed_push_does_not_expire(world: ScheduleWorld) -> None:
     assert await world.tally() == (0, 0, 1)
 
 
-@in_world
-async def test_nothing_new_is_stored_while_an_older_worker_runs(world: ScheduleWorld) -> None:
-    await started(world)
-    await world.client.put(PLACES.workers + b"old")
-    store = world.schedules
-    for change in (
-        lambda: store.skip("s"),
-        lambda: store.pause("s", until="2030-01-01"),
-        lambda: store.edit("s", title="早安"),
-        lambda: store.edit("s", forget_after=60),
-    ):
-        with pytest.raises(Refused, match="upgraded first"):
-            await change()
-    await store.pause("s")
-
-
 def test_a_deployment_keeps_a_skip_and_tells_no_difference() -> None:
     app = App()
 

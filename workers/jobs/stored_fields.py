@@ -1,0 +1,65 @@
+"""The format levels that stored fields and structs name; see `format_level` for the rules."""
+
+import functools
+from collections.abc import Iterator
+from typing import Annotated, Any, get_args, get_origin
+
+import msgspec
+from attrs import frozen
+
+RELEASES = {1: "0.5.0", 2: "0.6.0"}
+"""The first release of each level."""
+OLDEST_LEVEL, NEWEST_LEVEL = min(RELEASES), max(RELEASES)
+
+
+@frozen
+class Since:
+    """Annotates a stored field with the format level that introduced it."""
+
+    level: int
+
+
+def level_of(record: msgspec.Struct) -> int:
+    """Return the lowest level at which a record can be stored."""
+    return max((level for level, _ in newer_parts(record)), default=OLDEST_LEVEL)
+
+
+def since(annotation: object) -> int | None:
+    """Return the level that the annotation of a field names, if any."""
+    notes = get_args(annotation)[1:] if get_origin(annotation) is Annotated else ()
+    return next((each.level for each in notes if isinstance(each, Since)), None)
+
+
+def newer_parts(value: object) -> Iterator[tuple[int, str]]:
+    """Yield the level and the name of all in a value that the oldest level lacks."""
+    if isinstance(value, tuple | list | dict):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from newer_parts(each)
+    elif isinstance(value, msgspec.Struct):
+        kind = type(value)
+        if level := getattr(kind, "since", None):
+            yield level, kind.__name__
+        for name, level, default in _fields_to_look_at(kind):
+            if (found := getattr(value, name)) != default:
+                if level:
+                    yield level, f"`{name.removesuffix('_ms')}` of a {kind.__name__}"
+                yield from newer_parts(found)
+
+
+@functools.cache
+def _fields_to_look_at(kind: type[msgspec.Struct]) -> tuple[tuple[str, int | None, object], ...]:
+    """Return name, level and default of the fields that have a level or may contain a struct."""
+    return tuple(
+        (each.name, since(each.type), _default(each))
+        for each in msgspec.structs.fields(kind)
+        if since(each.type) or _has_struct(each.type)
+    )
+
+
+def _default(field: msgspec.structs.FieldInfo) -> Any:
+    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+
+
+def _has_struct(annotation: object) -> bool:
+    is_struct = isinstance(annotation, msgspec.StructMeta)
+    return is_struct or any(map(_has_struct, get_args(annotation)))
