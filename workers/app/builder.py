@@ -8,12 +8,11 @@ import inspect
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Generic, Literal, ParamSpec, TypedDict, TypeVar, Unpack, cast
 
-from attrs import field, frozen
-
 from coord.aliases import Duration, milliseconds
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call
 from coord.workers.app.function import JobType
+from coord.workers.app.placeholder import Placeholder, refuse_nested
 from coord.workers.app.stages import listed, template
 from coord.workers.errors import BadArguments
 from coord.workers.gates.conditions import Condition, Timeout
@@ -34,46 +33,43 @@ R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 
-@frozen(eq=False)
-class _Reference:
-    """Stands for an argument that a stage gets when it opens."""
-
-    source: "Output[Any]"
-    kind: Literal["result", "results", "each", "each_result", "failures"]
-
-    def __repr__(self) -> str:
-        return f"{self.source.name}.{self.kind}()"
-
-    def __bool__(self) -> bool:
-        raise _invalid(f"{self!r} has no value yet; to branch, let a job take it and raise Skip")
-
-
-@frozen(eq=False)
 class Output(Generic[R_co]):
     """A stage of a `PipelineBuilder`. Pass what its methods return as arguments of later stages."""
 
-    name: str
-    _builder: object = field(repr=False)
+    __slots__ = ("_builder", "name")
+
+    def __init__(self, name: str, builder: object) -> None:
+        self.name: str = name
+        self._builder = builder
+
+    def __repr__(self) -> str:
+        return f"Output(name={self.name!r})"
+
+    def __str__(self) -> str:
+        raise _invalid(f"{self.name} is a stage, and no text; its name is `.name`")
 
     def result(self) -> R_co:
         """Stand for the result of its only job; None if that was skipped."""
-        return cast("R_co", _Reference(self, "result"))
+        return cast("R_co", Placeholder(self, self.name, "result"))
 
     def results(self) -> list[R_co]:
         """Stand for the list of the results of all its jobs."""
-        return cast("list[R_co]", _Reference(self, "results"))
+        return cast("list[R_co]", Placeholder(self, self.name, "results"))
 
     def each(self: "Output[Sequence[T]]") -> T:
         """Stand for each item of the lists that its jobs return; each gets a job."""
-        return cast("T", _Reference(self, "each"))
+        return cast("T", Placeholder(self, self.name, "each"))
 
     def each_result(self) -> R_co:
         """Stand for each result of its jobs that is not None; each gets a job."""
-        return cast("R_co", _Reference(self, "each_result"))
+        return cast("R_co", Placeholder(self, self.name, "each_result"))
 
     def failures(self) -> list[Failure]:
         """Stand for its failed jobs, and what has made any other stage fail."""
-        return cast("list[Failure]", _Reference(self, "failures"))
+        return cast("list[Failure]", Placeholder(self, self.name, "failures"))
+
+
+_LATER = (Placeholder, Output)
 
 
 class StageOptions(TypedDict, total=False):
@@ -117,7 +113,11 @@ class PipelineBuilder:
         self._declared.append(name)
 
         def add(*args: P.args, **kwargs: P.kwargs) -> Output[R]:
-            if any(isinstance(each, _Reference | Output) for each in (*args, *kwargs.values())):
+            given = (*args, *kwargs.values())
+            refuse_nested(
+                job.name, [each for each in given if not isinstance(each, _LATER)], Output
+            )
+            if any(isinstance(each, _LATER) for each in given):
                 return self._add(name, self._sources(job, _by_name(job, args, kwargs)), options)
             return self._add(name, {"jobs": listed(job.call(*args, **kwargs))}, options)
 
@@ -129,8 +129,11 @@ class PipelineBuilder:
         """Add a stage with a fixed list of jobs.
 
         Raises:
-            Misuse: the name is taken, or a call has a delay.
+            Misuse: the name is taken, or a call has a delay or a placeholder.
         """
+        calls = tuple(calls)
+        for call in calls:
+            refuse_nested(call.name, call.args, Output)
         return self._add(name, {"jobs": listed(*calls)}, options)
 
     def build(self) -> Pipeline:
@@ -165,12 +168,12 @@ class PipelineBuilder:
         for arg in (arg for arg, value in given.items() if isinstance(value, Output)):
             ways = ".result(), .results(), .each() or .each_result()"
             raise BadArguments(f"{job.name}: {arg} is a stage; pass its {ways}")
-        later = {arg: value for arg, value in given.items() if isinstance(value, _Reference)}
+        later = {arg: value for arg, value in given.items() if isinstance(value, Placeholder)}
         known = job.signature.bind_some({arg: given[arg] for arg in given if arg not in later})
         call, inputs = template(job, **known), dict[str, str | tuple[str, ...]]()
         sources: dict[str, Any] = {}
         for arg, reference in later.items():
-            source, kind = self._own(reference.source), reference.kind
+            source, kind = self._own(reference.source_), reference.kind_
             if kind in ("result", "results"):
                 inputs[arg] = source if kind == "result" else (source,)
             elif sources:

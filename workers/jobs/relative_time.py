@@ -8,11 +8,21 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.jobs.checks import YEAR_MS
 from coord.workers.jobs.run_info import local_time
 
+_HOURS, _MINUTES = 24, 60
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9]))?")
 
 
 def relative_text(value: str | time | timedelta | float) -> str:
-    """Return a relative time as it is stored; a number is seconds, like every duration."""
+    """Return a relative time as it is stored; a number is seconds, like every duration.
+
+    Raises:
+        Misuse: it is a number such as 7.30, which may be meant as a time of day.
+    """
+    if isinstance(value, float) and 0 <= value < _HOURS:
+        hour, minute = divmod(round(value * 100), 100)
+        clock = f'"{hour:02}:{minute:02}"' if minute < _MINUTES else 'one such as "07:30"'
+        detail = f"time {value}: for a time of day write {clock}, and for seconds {value:g}s"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
     if isinstance(value, int | float):
         return f"{value}s"
     if isinstance(value, timedelta):

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import date, timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -336,3 +337,43 @@ def test_a_key_that_outlives_its_pipeline_gets_a_warning(
         kit.pipelines.start(night.build(), once="january")
         kit.advance(days=1)
     assert "once='january' is forgotten at 2026-01-08" in caplog.text
+
+
+@dataclass
+class Config:
+    input: object
+
+
+@pytest.mark.parametrize(
+    "argument",
+    [
+        lambda out: f"{out.result()}/sales.csv",
+        lambda out: f"{out.result()!r}/sales.csv",
+        lambda out: f"{out}/sales.csv",
+        lambda out: str(out.result()),
+        lambda out: out.result() + "/sales.csv",
+        lambda out: Path(out.result()),
+        lambda out: out.result()["path"],
+        lambda out: out.result().path,
+        lambda out: out.result() == "monday",
+        lambda out: list(out.results()),
+        lambda out: {"input": out.result()},
+        lambda out: {"inputs": [(out,)]},
+        lambda out: Config(out.each()),
+    ],
+)
+def test_a_placeholder_is_never_passed_as_a_value(argument) -> None:
+    own = App()
+
+    @own.job
+    def anything(value: Any = None, other: Any = None) -> Any: ...
+
+    night = PipelineBuilder("nightly")
+    folder = night.stage(anything, "folder")()
+    for add in (
+        lambda: night.stage(anything)(argument(folder)),
+        lambda: night.stage(anything)(argument(folder), other=folder.result()),
+        lambda: night.calls("listed", [anything.call(argument(folder))]),
+    ):
+        with pytest.raises(Misuse, match=r"folder|Placeholder|Output"):
+            add()
