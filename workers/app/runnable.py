@@ -48,6 +48,8 @@ from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
 from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.results import named_results, read_named
 
 STORAGE_AGAIN_MS = 5_000
 _HASH_CHARS = 8
@@ -98,6 +100,7 @@ class Runnable:
     handles_events: bool = False
     restartable: bool = True
     unprotected: tuple[str, ...] = ()
+    _store: Callable[[], Awaitable[JobStore]] | None = None
 
     @property
     def parameters(self) -> Parameters:
@@ -131,6 +134,24 @@ class Runnable:
             NoRetry: the job is in the wrong queue, a hook has refused it, or an argument cannot be
                 decoded; likewise.
         """
+        if running.job.is_staged and named_results(running.job):
+            if self.is_async:
+                return self._call_with_results(running, args)
+            args = self._wait(self._with_results(running, args))
+        return self._call_coded(running, args)
+
+    async def _with_results(
+        self, running: Running, args: Mapping[str, object]
+    ) -> Mapping[str, object]:
+        """Read the results of earlier stages that were too many for the stored job."""
+        assert self._store is not None
+        store = await self._store()
+        return {**args, **await read_named(store.client, store.places, running.job)}
+
+    async def _call_with_results(self, running: Running, args: Mapping[str, object]) -> object:
+        return await self._call_coded(running, await self._with_results(running, args))
+
+    def _call_coded(self, running: Running, args: Mapping[str, object]) -> Any:
         if self.batch is not None and not self.is_async:
             return self._steps(running, args)
         if self.codecs is None:

@@ -198,6 +198,7 @@ class Registry(Producer):
                 plain_result=plain_result,
                 wait=self.wait,
                 restartable=restartable,
+                store=self.store,
             )
             return self._add(JobType(self, job_name, function, signature, given), runnable)
 
@@ -299,6 +300,7 @@ class Registry(Producer):
                 plain_result=plain_result,
                 wait=self.wait,
                 batch=batch,
+                store=self.store,
             )
             return self._add(JobType(self, job_name, function, batch.signature, given), runnable)
 

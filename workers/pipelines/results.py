@@ -3,7 +3,8 @@
 They exist until the pipeline is deleted, which may be longer than a job's own `result_ttl_ms`.
 """
 
-from collections.abc import AsyncIterator
+import heapq
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 
 import msgspec
@@ -14,16 +15,18 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.failures import decode_failure
-from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_ending
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
-from coord.workers.pipelines.keys import group_of
+from coord.workers.pipelines.keys import group_of, stage_of
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.stops import STOPPED
 
 PAGE_ENDINGS = 64
 PAGE_FAILURES = 1000
+_NUMBER_CHARS = 20
+_BY_NAME = "@results"
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -85,16 +88,94 @@ async def endings(
                 yield _job_of(kv, prefix), ending
 
 
+async def successes(
+    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, after: str = ""
+) -> AsyncIterator[tuple[str, JobOutcome, int]]:
+    """Yield the jobs of a stage that have a result, in the order in which they were enqueued.
+
+    Each comes with its ending, and the revision of that. `after` is a `number_of` a job.
+    """
+    prefix = places.group_ended(group_of(pipeline, stage))
+    async for kv in _merged(client, await _lines(client, prefix), after):
+        ending = decode_ending(kv.value)
+        if ending is not None and ending.state is State.DONE and not ending.skipped:
+            yield _job_of(kv, prefix), ending, kv.mod_revision
+
+
+def number_of(job: str) -> str:
+    """Return the end of a job's id, which grows with each job that is enqueued."""
+    return job[-_NUMBER_CHARS:]
+
+
+async def _lines(client: KeyStore, prefix: bytes) -> list[bytes]:
+    """Return a prefix for each queue and priority that has endings; each is in order by itself."""
+    lines: list[bytes] = []
+    start, end = prefix, ops.prefix_end(prefix)
+    while kv := only(await client.get(start, range_end=end, limit=1, keys_only=True)):
+        lines.append(max(prefix, kv.key[:-_NUMBER_CHARS]))
+        start = max(ops.prefix_end(lines[-1]), ops.key_after(kv.key))
+    return lines
+
+
+async def _merged(client: KeyStore, lines: list[bytes], after: str) -> AsyncIterator[KeyValue]:
+    readers = [
+        Pages(
+            client,
+            ops.key_after(line + after.encode()),
+            ops.prefix_end(line),
+            limit=PAGE_ENDINGS,
+            most=max(PAGE_ENDINGS, PAGE_FAILURES // len(lines)),
+        )
+        for line in lines
+    ]
+    heap: list[tuple[bytes, int, bool, KeyValue]] = []
+
+    async def read(line: int) -> None:
+        kvs = page.kvs if (page := await anext(readers[line], None)) else ()
+        for kv in kvs:
+            heapq.heappush(heap, (kv.key[-_NUMBER_CHARS:], line, kv is kvs[-1], kv))
+
+    for line in range(len(lines)):
+        await read(line)
+    while heap:
+        _, line, is_last, kv = heapq.heappop(heap)
+        yield kv
+        if is_last:
+            await read(line)
+
+
 async def results(
     client: KeyStore, places: KeyLayout, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
-    """Yield the result of each successful job of a stage that has not skipped, including None."""
-    async for job, ending in endings(client, places, pipeline, stage):
-        if ending.state is State.DONE and not ending.skipped:
-            found = await whole_result(client, places, group_of(pipeline, stage), job, ending)
-            if codecs is not None:
-                found = await unblocking(codecs, partial(codecs.decode, ending.name, RESULT, found))
-            yield found
+    """Yield the result of each of the `successes` of a stage, including None."""
+    async for job, ending, _ in successes(client, places, pipeline, stage):
+        found = await whole_result(client, places, group_of(pipeline, stage), job, ending)
+        if codecs is not None:
+            found = await unblocking(codecs, partial(codecs.decode, ending.name, RESULT, found))
+        yield found
+
+
+def results_by_name(stages: Sequence[str]) -> dict[str, object]:
+    """Return an argument that stands for results which do not fit into a job."""
+    return {_BY_NAME: list(stages)}
+
+
+def named_results(job: Job) -> dict[str, list[str]]:
+    """Return the stages that the arguments of a job stand for, by argument."""
+    return {
+        arg: value[_BY_NAME]
+        for arg, value in job.args.items()
+        if type(value) is dict and value.keys() == {_BY_NAME}
+    }
+
+
+async def read_named(client: KeyStore, places: KeyLayout, job: Job) -> dict[str, object]:
+    """Return the values for the `named_results` of a job of a pipeline."""
+    pipeline, _ = stage_of(job.group) or ("", "")
+    return {
+        arg: [each for name in stages async for each in results(client, places, pipeline, name)]
+        for arg, stages in named_results(job).items()
+    }
 
 
 async def failures(
