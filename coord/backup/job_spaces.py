@@ -8,9 +8,9 @@ import attrs
 from coord.protocol.model import KeyValue
 from coord.store.blocks import KeyRows, UndoRows
 from coord.store.blockstream import BlockReader
+from coord.workers.jobs import attempts
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
-from coord.workers.jobs.losses import after_losses
 from coord.workers.worker_registry import read_entry
 
 JOB_KEY = re.compile(
@@ -76,4 +76,4 @@ def value_with_attempts(key: bytes, kv: KeyValue) -> bytes:
     job = decode_job(kv.value) if match and not key.startswith(match["queue"] + b"done/") else None
     if job is None:
         return kv.value
-    return encode_job(after_losses(job, kv.claims))
+    return encode_job(attempts.lost(job, kv.claims, trusts_records=False))  # it may start later

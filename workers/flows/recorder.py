@@ -50,6 +50,7 @@ from coord.workers.flows.messages import (
 from coord.workers.flows.records import SUSPENDED
 from coord.workers.flows.running_steps import RunningSteps
 from coord.workers.flows.suspensions import indexing
+from coord.workers.jobs import attempts
 from coord.workers.jobs.durable import NOTES, RECORDS, FlowKeys, Mark, decode_act, marked, to_undo
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
@@ -275,8 +276,7 @@ class Recorder:
         job = held.job if mark == conduct.mark else marked(held.job, mark)
         conduct.mark = mark
         if write.is_progress and held.attempt > 1:
-            # The store counts claims, and goes on counting if this worker is lost.
-            held.attempt, job = 1, replace(job, tries=1 - held.kv.claims)
+            held.attempt, job = 1, attempts.progressed(job)
         if job is not held.job or conduct.is_mark_unstored:
             rewriting = self._rewriting(held, job)
             if rewriting.size_bytes > BATCH_BYTES_MAX:

@@ -77,7 +77,7 @@ async def cancelled(site: Site, found: JobStatus, reason: str, log: str = "") ->
     ending = JobOutcome(
         State.CANCELLED,
         job.name,
-        attempt=job.tries + found.kv.claims,
+        attempt=found.attempt,
         cause=reason,
         log=log,
         created_unix_ms=job.created_unix_ms,

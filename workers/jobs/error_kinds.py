@@ -15,6 +15,7 @@ import msgspec
 
 from coord.client import ops
 from coord.protocol.requests import DeleteRange, Put
+from coord.workers.jobs import attempts
 from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
@@ -95,7 +96,7 @@ def without_entry(places: KeyLayout, job_id: JobId, job: Job, state: State) -> l
 
 def is_retrying(job: Job) -> bool:
     """Tell whether a job that waits for a time does so after a failed attempt."""
-    return bool(job.tries and job.history)
+    return attempts.used(job) > 0 and bool(job.history)
 
 
 def _last(job: Job) -> Attempt:

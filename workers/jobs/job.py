@@ -182,7 +182,8 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
         limits: names of the limits it is under.
         group: the group it belongs to, such as a pipeline's stage; "" for none.
         feeds: later stages of its pipeline to which it may add jobs.
-        tries: attempts since its last progress, less those that the store counts (claims).
+        tries, lost, lost_at, was_lost, started_claim, started_in_company, crashes: the count of
+            its attempts; `JobStatus.attempt` tells the number.
         snoozes: how often it asked to be run later.
         history: the last failed or interrupted attempts, oldest first.
         checked: whether its arguments match the function as known to the program that enqueued it.
@@ -197,14 +198,8 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
         skip_if_dead: whether the next job with its order key may run once this one is dead.
         metered: whether it was last admitted under a rate, so that its worker reports its start.
         was_claimed: whether a worker has claimed it and given it up without an attempt.
-        lost: how many of its `tries` were lost with their workers, and are not yet in `history`.
         in_line_revision: since when it is ready or parked, if it has moved between the two and a
             gate may need to know; else 0.
-        started_claim: under which of the store's claims its start was recorded; see `losses`.
-        started_in_company: whether the loss of that run would say nothing against this job.
-        lost_at: when it has returned from lost workers, without a start, before it was parked.
-        was_lost: whether it has lost a worker since its last run that had an outcome.
-        crashes: how many runs in a row have ended with its worker, or with a shared process.
         costs: what its last admission took of each limit, as far as that is more than 1.
         report_within_ms: how long the report of its start may wait for its end, if it is metered.
     """

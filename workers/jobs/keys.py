@@ -506,6 +506,11 @@ class KeyLayout:
         return self.features + name.encode() + b"/"
 
     @property
+    def recording(self) -> bytes:
+        """The key since whose creation all workers record starts; see `losses`."""
+        return self.features + b"@recording"
+
+    @property
     def sessions(self) -> bytes:
         """The prefix of the tombstones of living workers; see `losses`."""
         return self.features + b"@living/"

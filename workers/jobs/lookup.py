@@ -14,6 +14,7 @@ from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs import attempts
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, own_args
 from coord.workers.jobs.keys import QueueKeys
@@ -56,7 +57,11 @@ class JobStatus:
         """The number of the current or last attempt; 0 before the first."""
         if self.ending is not None:
             return self.ending.attempt
-        return self.kv.claims + (self.job.tries if self.job else 0)
+        if self.job is None:
+            return self.kv.claims
+        if self.state is State.HELD:
+            return attempts.current(self.job, self.kv.claims)
+        return attempts.used(self.job)
 
     @property
     def args(self) -> dict[str, object] | None:

@@ -1,29 +1,25 @@
-"""Tells which claims of a job were lost before it had started, so that they are no attempts.
+"""What the store knows about workers that were lost: whether they have recorded their starts.
 
-The store counts claims, and returns a job with its last value when the lease of its worker ends. A
-worker writes `Job.started_claim` into that value before every start that must not be overlooked.
+A lost claim without a record is no attempt (`attempts`), because every worker since 0.5.0 records
+starts. The data of a space can be older, so one key marks the revision since which that holds.
 
-A missing record proves nothing about workers of 0.4.0, which write none. So a worker that keeps
-records holds one more claimed key, its tombstone. That returns in the same revision as its jobs.
-A lost claim without a tombstone counts as a start.
+Workers of 0.5.0 look for a tombstone instead: one more claimed key of each worker, which returns in
+the same revision as its jobs. It is written for them, and never read here.
 """
 
 from collections.abc import Iterable
 
-from msgspec.structs import replace
-
 from coord.client import ops
-from coord.errors import ErrorCode, Refused
-from coord.protocol.limits import TXN_OPS_MAX, VALUE_BYTES_MAX
+from coord.errors import ErrorCode, Refused, Unavailable
+from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, SortOrder, SortTarget, Txn
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.jobs import attempts
+from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.keys import KeyLayout
 
 TOMBSTONES_MAX = 1_000
-RECORD_BYTES = 256  # what the record of a start adds to a job, at most
-MAY_HAVE_BEGUN = "a worker that was lost may have begun it"
 
 
 def tombstone(places: KeyLayout, worker: str, lease: int) -> Put:
@@ -52,49 +48,29 @@ async def prune_tombstones(client: KeyStore, places: KeyLayout) -> None:
         await client.txn(success=[ops.delete(kv.key) for kv in oldest.kvs])
 
 
-def has_room_for_record(kv: KeyValue) -> bool:
-    """Tell whether the start of a job can be recorded; if not, each of its claims counts."""
-    return len(kv.value) + RECORD_BYTES <= VALUE_BYTES_MAX
+async def mark_recording(client: KeyStore, places: KeyLayout) -> None:
+    """Note that all workers record starts from now on, unless that is noted or there is no room."""
+    try:
+        await client.txn([ops.missing(places.recording)], [ops.put(places.recording)])
+    except Unavailable as error:
+        if error.code is not ErrorCode.NO_SPACE:  # a full cluster needs its workers most
+            raise
 
 
-def is_unexplained(kv: KeyValue, job: Job) -> bool:
-    """Tell whether a job that is claimed as `kv` has lost a claim without a record of its start."""
-    return (kv.claims - 1 > job.started_claim or bool(job.lost_at)) and has_room_for_record(kv)
-
-
-async def count_unstarted(
+async def trusts_records(
     client: KeyStore, places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job
-) -> int:
-    """Return how many lost claims of a job that is claimed as `kv` are no attempts.
-
-    A claim whose revisions were compacted counts as an attempt.
-    """
-    if not is_unexplained(kv, job):
-        return 0
-    at, item, count = places.queue(job_id.queue), job_id.item.encode(), 0
-    for revision in job.lost_at:
-        ready = await _former(client, at.ready + item, revision)
-        before = ready and decode_job(ready.value)
-        claims = ready.claims - before.started_claim if ready and before else 1
-        count += await _count_back(client, places, job_id, revision, claims)
-    claims = kv.claims - 1 - job.started_claim
-    if claims > 0 and (returned := await _returned_before(client, places, job_id, kv)):
-        count += await _count_back(client, places, job_id, returned, claims)
-    return count
-
-
-async def _count_back(
-    client: KeyStore, places: KeyLayout, job_id: JobId, returned: int, claims: int
-) -> int:
-    """Return how many `claims` in a row had tombstones, from the one lost in `returned` back."""
-    at, item, count = places.queue(job_id.queue), job_id.item.encode(), 0
-    while returned and (worker := await _lost_worker(client, places, returned)):
-        count += 1
-        if count >= claims:
-            break
-        claim = await _former(client, at.held_by(worker) + item, returned - 1)
-        returned = await _returned_before(client, places, job_id, claim) if claim else 0
-    return count
+) -> bool:
+    """Tell whether the lost workers of a job that is claimed as `kv` would have recorded starts."""
+    if not attempts.has_room_for_record(kv):
+        return False
+    if not attempts.needs_proof(job, kv.claims - 1):
+        return True
+    if (mark := only(await client.get(places.recording))) is None:
+        return False
+    if enqueued_revision(job_id.item.encode()) > mark.create_revision:
+        return True
+    returned = attempts.unproven_loss(job) or await _returned_before(client, places, job_id, kv)
+    return returned > mark.create_revision
 
 
 async def _returned_before(
@@ -116,28 +92,3 @@ async def _former(client: KeyStore, key: bytes, revision: int) -> KeyValue | Non
         if error.code is not ErrorCode.COMPACTED:
             raise
         return None
-
-
-def after_losses(job: Job, claims: int, unstarted: int = 0) -> Job:
-    """Return a job that itself counts its lost `claims`, as it must under a new key."""
-    if not claims and not job.lost_at:
-        return job
-    lost = job.lost + claims - max(job.started_claim - 1, 0) - unstarted
-    return replace(
-        job, tries=job.tries + claims - unstarted, lost=max(lost, 0), started_claim=0,
-        lost_at=(), was_lost=True,
-    )  # fmt: skip
-
-
-def expiry_cause(job: Job, cause: str) -> str:
-    """Return why a job has expired. A short run leaves no record if its worker is lost."""
-    return f"{cause}, but {MAY_HAVE_BEGUN}" if job.was_lost or job.lost_at else cause
-
-
-async def _lost_worker(client: KeyStore, places: KeyLayout, revision: int) -> str:
-    """Return the worker whose tombstone has appeared in a revision; "" if there is none."""
-    read = ops.get(
-        places.tombstones, prefix=True, min_create_revision=revision, max_create_revision=revision
-    )
-    kv = only((await client.txn(success=[read])).replies[0])
-    return kv.key.removeprefix(places.tombstones).rpartition(b"/")[0].decode() if kv else ""

@@ -23,7 +23,7 @@ from coord.protocol.requests import (
     Txn,
     TxnOp,
 )
-from coord.workers.jobs import order
+from coord.workers.jobs import attempts, order
 from coord.workers.jobs.durable import FlowKeys, is_interrupted, started_anew
 from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.events import emit_job_end
@@ -40,7 +40,6 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
-from coord.workers.jobs.losses import after_losses, has_room_for_record
 from coord.workers.jobs.run_info import record_job_outcome
 from coord.workers.jobs.states import State
 
@@ -444,11 +443,7 @@ def revoke(
     The job itself now counts the attempts lost with workers, because the store counts them only
     for the old key.
     """
-    job = _staying_in_line(kv, job)
-    counted = after_losses(job, kv.claims)
-    if has_room_for_record(kv):  # the next worker finds out whether the job had started
-        unexplained = (kv.create_revision,) if kv.claims > job.started_claim else ()
-        counted = msgspec.structs.replace(counted, lost_at=(*job.lost_at, *unexplained))
+    counted = attempts.parked(_staying_in_line(kv, job), kv)
     return Move(
         (ops.modified(kv.key, "==", kv.mod_revision),),
         (ops.delete(kv.key), *_parking(places, job_id, counted, limits)),
@@ -479,9 +474,8 @@ def replay(
     """
     at, item = places.queue(job_id.queue), job_id.item.encode()
     fresh = msgspec.structs.replace(
-        job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0,
-        was_claimed=False, lost=0, in_line_revision=0, started_claim=0, started_in_company=False,
-        lost_at=(), was_lost=False, crashes=0,
+        attempts.reset(job), snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0,
+        was_claimed=False, in_line_revision=0,
     )  # fmt: skip
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
     steps += order.entering(places, job_id, job)
@@ -646,7 +640,7 @@ def snooze(
 
     It has not failed, so its attempts are counted anew, whichever `attempt` this was.
     """
-    snoozed = msgspec.structs.replace(job, tries=0, snoozes=job.snoozes + 1)
+    snoozed = msgspec.structs.replace(attempts.waiting_for(job, 1), snoozes=job.snoozes + 1)
     return put_off(places, job_id, snoozed, worker, token, due_ms)
 
 
@@ -678,7 +672,8 @@ def put_back(
 
 def _given_up(job: Job, attempt: int) -> Job:
     """Return a job as it waits again after a claim for `attempt`, which is not counted."""
-    marked = msgspec.structs.replace(job, tries=attempt - 1, was_claimed=True, in_line_revision=0)
+    job = attempts.waiting_for(job, attempt)
+    marked = msgspec.structs.replace(job, was_claimed=True, in_line_revision=0)
     try:
         encode_job(marked)
     except Misuse:  # a job of the maximum size has no room for the mark

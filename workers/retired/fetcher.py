@@ -17,10 +17,11 @@ from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, T
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
+from coord.workers.jobs import attempts
 from coord.workers.jobs.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.losses import after_losses, count_unstarted
+from coord.workers.jobs.losses import trusts_records
 from coord.workers.jobs.transitions import put_back
 from coord.workers.retired.offers import Offers
 from coord.workers.worker.claimer import Fetched
@@ -95,9 +96,9 @@ class QueueFetcher:
             await self._client.give_back(kv.key, kv.create_revision)
             return
         job_id = JobId(self.queue, kv.key.removeprefix(self._at.held_by(self._worker)).decode())
-        unstarted = await count_unstarted(self._client, self._places, job_id, kv, job)
-        job = after_losses(job, kv.claims - 1, unstarted)
-        attempt, token = job.tries + 1, kv.create_revision
+        is_trusted = await trusts_records(self._client, self._places, job_id, kv, job)
+        claimed = attempts.claimed(job, kv.claims, trusts_records=is_trusted)
+        job, attempt, token = claimed.job, claimed.attempt, kv.create_revision
         readmit = job.metered and kv.claims > 1
         move = put_back(self._places, job_id, job, self._worker, token, attempt, readmit=readmit)
         await self._client.txn(move.compare, move.ops)

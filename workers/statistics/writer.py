@@ -14,6 +14,7 @@ from coord.errors import CoordError
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs import attempts
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts, bucket_of
@@ -53,7 +54,7 @@ class StatisticsWriter:
         if started_unix_ms:
             bucket = bucket_of(ended_unix_ms - started_unix_ms)
             counts.runs[bucket] = counts.runs.get(bucket, 0) + count
-            if job.created_unix_ms and not (job.tries or job.snoozes):
+            if job.created_unix_ms and not (attempts.used(job) or job.snoozes):
                 bucket = bucket_of(started_unix_ms - max(job.created_unix_ms, job.due_unix_ms))
                 counts.waits[bucket] = counts.waits.get(bucket, 0) + count
         return counts

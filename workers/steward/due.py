@@ -18,10 +18,10 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs import attempts
 from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.losses import expiry_cause
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Due,
@@ -108,8 +108,8 @@ class DueSteps:
         ending = JobOutcome(
             State.EXPIRED,
             job.name,
-            attempt=job.tries,
-            cause=expiry_cause(job, "was not started in time"),
+            attempt=attempts.used(job),
+            cause=attempts.expiry_cause(job, "was not started in time"),
             created_unix_ms=job.created_unix_ms,
             ended_unix_ms=self._timer.now_unix_ms(),
             tags=job.tags,

@@ -1,7 +1,7 @@
 """Writes into the claims of jobs what must outlive their worker: starts and checkpoints.
 
 A start is recorded before it happens, unless the job is short, has attempts to spare and was never
-lost. That job's start is recorded only if it turns out to be long. See `jobs.losses`.
+lost. That job's start is recorded only if it turns out to be long. See `jobs.attempts`.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.protocol.requests import Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs import attempts
 from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.held_job import HeldJob
@@ -55,17 +56,13 @@ class ClaimRecords:
 
     def add(self, held: HeldJob, *, in_company: bool) -> None:
         """Record that a job starts or runs, with its last checkpoint."""
-        claims = held.kv.claims
-        held.job = job = replace(
-            held.job, tries=held.attempt - claims, started_claim=claims,
-            started_in_company=in_company,
-        )  # fmt: skip
+        job = attempts.started(held.job, held.kv.claims, held.attempt, in_company=in_company)
+        held.job = job
         if held.position and held.position != job.position:  # as in `HeldJob.record_progress`
             started_unix_ms = job.started_unix_ms or held.started_unix_ms
             job = replace(
-                job, tries=1 - claims, position=held.position, started_unix_ms=started_unix_ms,
-                crashes=0,
-            )  # fmt: skip
+                attempts.progressed(job), position=held.position, started_unix_ms=started_unix_ms
+            )
         held.recorded_position = held.position
         held.recorded_s = asyncio.get_running_loop().time()
         self.pending[held] = _Record(_encoded(held, job))
@@ -95,8 +92,7 @@ class ClaimRecords:
                     continue
                 # The recorder of durable functions rewrites their claims, and has their progress.
                 if not ((known := functions.get(held.job.name)) and known.version):
-                    job = held.job
-                    self.add(held, in_company=job.started_in_company or not job.started_claim)
+                    self.add(held, in_company=attempts.is_in_company(held.job))
 
     async def send(self) -> None:
         """Send records as they are added, until cancelled."""
@@ -155,7 +151,7 @@ def _is_behind(held: HeldJob, now_s: float) -> bool:
         return False
     if held.position != held.recorded_position:
         return now_s - held.recorded_s >= SCAN_S + len(held.kv.value) / REWRITE_BYTES_PER_S
-    return not held.job.started_claim and now_s - held.held_s >= SCAN_S
+    return not attempts.is_started(held.job) and now_s - held.held_s >= SCAN_S
 
 
 def _encoded(held: HeldJob, job: Job) -> bytes:
@@ -166,7 +162,7 @@ def _encoded(held: HeldJob, job: Job) -> bytes:
         stored = decode_job(held.kv.value)
         assert stored is not None
     try:
-        return encode_job(replace(stored, tries=job.tries, started_claim=job.started_claim))
+        return encode_job(attempts.with_record_of(stored, job))
     except Misuse:  # see `has_room_for_record`
         return held.kv.value
 

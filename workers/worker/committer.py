@@ -28,6 +28,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs import attempts
 from coord.workers.jobs.bulk_transitions import ROWS_MIN, Bulk, end_many, moved
 from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.functions import Wanted
@@ -161,8 +162,7 @@ class Committer:
 
         `owner.on_settled` is called with the result.
         """
-        if held.job.started_claim:
-            held.drop_record()
+        held.job = attempts.released(held.job)
         self._entries.append(_Entry(held, verdict))
         self._quiet.clear()
         self.flush_soon()

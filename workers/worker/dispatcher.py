@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice, takewhile
 
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs import attempts
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.claim_records import ClaimRecords
@@ -77,7 +78,7 @@ class Dispatcher:
         """Let jobs wait for a child, or for the rest of their batch."""
         batches, now_s = self._pool.application.batches, asyncio.get_running_loop().time()
         for held in jobs:
-            if held.job.crashes and held not in self.suspects.released:
+            if attempts.crashes(held.job) and held not in self.suspects.released:
                 held.held_s = now_s
                 self.suspects.waiting.append(held)
             elif held.job.name in batches:

@@ -15,12 +15,13 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
 from coord.workers.flows.recorder import Conduct
+from coord.workers.jobs import attempts
+from coord.workers.jobs.attempts import LOST as LOST
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.durable import undo_advice
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
-from coord.workers.jobs.losses import after_losses, expiry_cause
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 
@@ -29,8 +30,6 @@ Claim = tuple[bytes, int]
 NO_JOB = "(no job)"  # name of a dead job whose value was not a job
 Draw = Callable[[], float]
 """Returns a random number from 0 to 1."""
-LOST = "its worker was lost"
-LOST_IN_COMPANY = f"{LOST} with other jobs in it; not counted"
 IN_DOUBT = "it may have run in part or in full"
 INTERRUPTED = "interrupted, because its worker stopped; not counted"
 NOT_RESTARTED = "interrupted, because {}; it is not restartable"
@@ -105,7 +104,7 @@ class HeldJob:
         """
         if self.position and self.position != self.job.position:
             self.attempt = 1
-            self.job = msgspec.structs.replace(self.job, crashes=0)
+            self.job = attempts.progressed(self.job)
         self.job = msgspec.structs.replace(
             self.job,
             started_unix_ms=self.job.started_unix_ms or self.started_unix_ms,
@@ -128,34 +127,10 @@ class HeldJob:
             job = job.with_run(Attempt(self.attempt, "", worker, started_unix_ms, now_unix_ms, log))
         self.job = job
 
-    def record_losses(self, unstarted: int = 0) -> None:
-        """Count the attempts that were lost with their workers, and put them into the history.
-
-        Args:
-            unstarted: how many of the lost claims are no attempts.
-        """
-        job = after_losses(self.job, self.kv.claims - 1, unstarted)
-        self.attempt, self.losses = job.tries + 1, min(job.lost, job.tries)
-        is_spared = job.started_in_company and 1 < job.attempts_max == job.tries
-        for number in range(self.attempt - self.losses, self.attempt):
-            is_uncounted = is_spared and number == job.tries
-            job = job.with_run(Attempt(number, LOST_IN_COMPANY if is_uncounted else LOST))
-        self.attempt -= is_spared
-        self.job = msgspec.structs.replace(
-            job, tries=self.attempt - self.kv.claims, lost=0, started_in_company=False,
-            crashes=job.crashes + self.losses,
-        )  # fmt: skip
-
-    def record_end(self, *, is_crash: bool) -> None:
-        """Note how a run has ended: in a crash that others may have caused, or otherwise."""
-        job = self.job
-        if is_crash or job.crashes or job.was_lost:
-            crashes = job.crashes + 1 if is_crash else 0
-            self.job = msgspec.structs.replace(job, crashes=crashes, was_lost=False)
-
-    def drop_record(self) -> None:
-        """Remove the record of its start, which is valid only under this claim."""
-        self.job = msgspec.structs.replace(self.job, started_claim=0, started_in_company=False)
+    def record_losses(self, *, trusts_records: bool = True) -> None:
+        """Count the attempts that were lost with their workers; see `attempts.claimed`."""
+        claimed = attempts.claimed(self.job, self.kv.claims, trusts_records=trusts_records)
+        self.job, self.attempt, self.losses = claimed.job, claimed.attempt, claimed.losses
 
     def stop_clocks(self) -> None:
         """Cancel its time limits, because the attempt is over."""
@@ -332,7 +307,7 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
     is_late = 0 < job.expires_unix_ms <= now_unix_ms
     if is_late and held.attempt == 1 and not (job.was_started or held.was_aborted):
-        cause = expiry_cause(job, "not started in time")
+        cause = attempts.expiry_cause(job, "not started in time")
         return End(_ending(held, State.EXPIRED, worker, now_unix_ms, cause=cause))
     return None
 

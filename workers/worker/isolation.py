@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from coord.errors import Misuse
 from coord.workers.child_protocol import Failed
+from coord.workers.jobs import attempts
 from coord.workers.jobs.job import Attempt, encode_job
 from coord.workers.worker.held_job import HeldJob, PutBack
 
@@ -18,13 +19,12 @@ NARROWING = 8  # each crash divides the number of suspects that may run together
 PROBATION_S = 30.0  # a job that has run for so long is unlikely to be what a new one is blamed for
 WAIT_S_MAX = 5.0  # then a suspect returns to its queue, where another worker may find it
 CRASHES_MAX = 8  # in a row, of which none has counted
-SPARED = "its process crashed with other jobs in it; not counted"
 
 
 def runs_alone(held: HeldJob) -> bool:
     """Tell whether a job gets a call of its own, so that no other job can fail this attempt."""
-    if held.job.crashes or held.attempt == 1:
-        return held.job.crashes > 0
+    if attempts.crashes(held.job) or held.attempt == 1:
+        return attempts.crashes(held.job) > 0
     return held.is_last_attempt or held.attempt % ALONE_EVERY == 0
 
 
@@ -34,9 +34,12 @@ def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBa
     # Jobs of a batch function are repeated with their call, and a replay repeats no recorded step.
     # Other single attempts never are.
     may_repeat = held.job.attempts_max > 1 or crash.had_company or held.flow is not None
-    if not (is_wanted and may_repeat and held.is_last_attempt) or held.job.crashes > CRASHES_MAX:
+    if (
+        not (is_wanted and may_repeat and held.is_last_attempt)
+        or attempts.crashes(held.job) > CRASHES_MAX
+    ):
         return None
-    cause = f"{SPARED}\n{crash.cause}"
+    cause = f"{attempts.CRASHED_IN_COMPANY}\n{crash.cause}"
     run = Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, crash.log)
     try:
         encode_job(held.job.with_run(run))
@@ -56,7 +59,7 @@ class Suspects:
 
     def is_apart(self, held: HeldJob) -> bool:
         """Tell whether a job runs with no other suspect, or no other job, in this worker."""
-        return self._slots == 1 or (held.job.crashes > 0 and self._width(held) == 1)
+        return self._slots == 1 or (attempts.crashes(held.job) > 0 and self._width(held) == 1)
 
     def holds_others_back(self, now_s: float) -> bool:
         """Tell whether no other job may start, because a suspect gets the worker to itself."""
@@ -93,13 +96,13 @@ class Suspects:
         return overdue
 
     def _width(self, held: HeldJob) -> int:
-        return max(1, int(self._slots // NARROWING**held.job.crashes))
+        return max(1, int(self._slots // NARROWING ** attempts.crashes(held.job)))
 
     def _wants_worker(self, held: HeldJob) -> bool:
-        return held.job.crashes > 1 and self._width(held) == 1
+        return attempts.crashes(held.job) > 1 and self._width(held) == 1
 
     def _is_strict(self, held: HeldJob) -> bool:
-        return held.job.crashes > 1 or held.is_last_attempt
+        return attempts.crashes(held.job) > 1 or held.is_last_attempt
 
     def _counts(self, held: HeldJob, for_s: float) -> bool:
         return for_s < PROBATION_S or self._is_strict(held)

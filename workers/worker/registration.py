@@ -19,7 +19,7 @@ from coord.workers.jobs.format_level import FormatLevel, announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.holds import hold_text
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.losses import prune_tombstones, tombstone
+from coord.workers.jobs.losses import mark_recording, prune_tombstones, tombstone
 from coord.workers.jobs.stored_fields import NEWEST_LEVEL
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
@@ -80,6 +80,7 @@ class Registration:
             SessionLost: the session ended first.
         """
         await self._outlive_old_workers()
+        await mark_recording(self._client, self._places)
         await prune_tombstones(self._client, self._places)
         try:
             return await self._enter()

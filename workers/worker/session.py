@@ -39,9 +39,10 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs import attempts
 from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.losses import count_unstarted, is_unexplained, without_tombstone
+from coord.workers.jobs.losses import trusts_records, without_tombstone
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.handover import Handover
@@ -361,7 +362,7 @@ class WorkerSession:
         """Add the claimed jobs."""
         jobs = self._accept(queue, fetched)
         self._canceller.check(jobs, fetched)
-        if lost := [held for held in jobs if held.kv.claims > 1 or held.job.lost]:
+        if lost := [held for held in jobs if attempts.has_losses(held.job, held.kv.claims)]:
             jobs = self._count_losses(jobs, lost)
         self._admit(jobs)
         if self._pool.application.batches:
@@ -390,7 +391,7 @@ class WorkerSession:
             if (held := self._held.get(claim := claim_of(kv))) is None:
                 job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode())
                 job = decode_job(kv.value) or Job(NO_JOB, {"value": kv.value}, attempts_max=1)
-                held = self._held[claim] = HeldJob(job_id, kv, job, job.tries + kv.claims)
+                held = self._held[claim] = HeldJob(job_id, kv, job, attempts.used(job) + 1)
                 jobs.append(held)
             if fetched.taken is not None and held.taken is None:
                 held.taken = fetched.taken
@@ -399,27 +400,28 @@ class WorkerSession:
 
     def _count_losses(self, jobs: list[HeldJob], lost: list[HeldJob]) -> list[HeldJob]:
         """Return the jobs that can go on now; the others follow once the store has answered."""
-        unexplained = {held: None for held in lost if is_unexplained(held.kv, held.job)}
+        unproven = {
+            each: None for each in lost if attempts.needs_proof(each.job, each.kv.claims - 1)
+        }
         for held in lost:
-            if held not in unexplained:
-                self._record_losses(held, 0)
-        if unexplained:
-            self._spawn(self._explain_losses(list(unexplained)))
-        return [held for held in jobs if held not in unexplained]
+            if held not in unproven:
+                self._record_losses(held, is_trusted=attempts.has_room_for_record(held.kv))
+        if unproven:
+            self._spawn(self._prove_losses(list(unproven)))
+        return [held for held in jobs if held not in unproven]
 
-    async def _explain_losses(self, jobs: list[HeldJob]) -> None:
-        for held, count in zip(
-            jobs, await asyncio.gather(*map(self._unstarted, jobs)), strict=True
-        ):
-            self._record_losses(held, count)
+    async def _prove_losses(self, jobs: list[HeldJob]) -> None:
+        proofs = await asyncio.gather(*map(self._trusts_records, jobs))
+        for held, is_trusted in zip(jobs, proofs, strict=True):
+            self._record_losses(held, is_trusted=is_trusted)
         self._admit(jobs)
         self._queue_all(())
         self._on_slots_freed()
 
-    async def _unstarted(self, held: HeldJob) -> int:
+    async def _trusts_records(self, held: HeldJob) -> bool:
         while True:
             try:
-                return await count_unstarted(self._client, self._places, held.id, held.kv, held.job)
+                return await trusts_records(self._client, self._places, held.id, held.kv, held.job)
             except (Unavailable, MaybeDone) as error:
                 self._log.warning("cluster unavailable", error=str(error))
                 await asyncio.sleep(RETRY_S)
@@ -427,8 +429,8 @@ class WorkerSession:
     def _on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
         self._dispatcher.on_recorded(results)
 
-    def _record_losses(self, held: HeldJob, unstarted: int) -> None:
-        held.record_losses(unstarted)
+    def _record_losses(self, held: HeldJob, *, is_trusted: bool) -> None:
+        held.record_losses(trusts_records=is_trusted)
         if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
             is_fatal = held.attempt > held.job.attempts_max
             self._pool.report_loss(held, held.job.history[-1].number, LOST, is_fatal=is_fatal)
@@ -460,14 +462,8 @@ class WorkerSession:
                 elif self._in_capped and not self._takes_queue_slot(held):
                     verdicts.append((held, PutBack()))  # claimed before its slots were taken
                 else:
-                    job = held.job
-                    if (
-                        not is_short
-                        or held.attempt >= job.attempts_max
-                        or job.was_lost
-                        or job.crashes
-                    ):
-                        held.needs_record = held.needs_record or not job.started_claim
+                    if not is_short or attempts.must_record(held.job, held.attempt):
+                        held.needs_record = held.needs_record or not attempts.is_started(held.job)
                     startable.append(held)
         if startable:
             self._is_recording = startable[-1].needs_record
@@ -586,7 +582,7 @@ class WorkerSession:
             held.cancel_reason = held.flow.left.cancelled
         is_crash = isinstance(outcome, Failed) and outcome.is_shared
         if not isinstance(outcome, Stopped):
-            held.record_end(is_crash=is_crash)
+            held.job = attempts.crashed(held.job) if is_crash else attempts.ended(held.job)
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         if isinstance(outcome, Failed) and is_crash:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict

@@ -9,6 +9,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.workers.flows.messages import Sleep
+from coord.workers.jobs import attempts
 from coord.workers.jobs.bulk_transitions import ROW_VALUE_BYTES_MAX, can_end_many
 from coord.workers.jobs.durable import FlowKeys, signal_name
 from coord.workers.jobs.job import Job, decode_ending, decode_job, encode_record
@@ -86,7 +87,7 @@ def storable(
             verdict = dead_letter(held, cause, worker, now_unix_ms)
     forgetful = msgspec.structs.replace(held.job, history=())
     as_new = msgspec.structs.replace(
-        forgetful, position="", started_unix_ms=0, progress=None, was_lost=False, crashes=0
+        attempts.ended(forgetful), position="", started_unix_ms=0, progress=None
     )
     for job in (_without_logs(held.job), forgetful, as_new):
         lighter = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
@@ -306,7 +307,8 @@ def _is_ours(value: bytes, held: HeldJob) -> bool:
     if ending is not None:
         return ending.token == held.token
     job = decode_job(value)
-    return job is not None and (job.tries, job.snoozes) != (held.job.tries, held.job.snoozes)
+    before = attempts.used(held.job), held.job.snoozes
+    return job is not None and (attempts.used(job), job.snoozes) != before
 
 
 def _only_result(verdict: End) -> End:

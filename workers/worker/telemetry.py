@@ -58,7 +58,7 @@ _needs_no_escape = re.compile(r"[A-Za-z0-9_.:-]+").fullmatch
 _EACH_ID = "<job>"
 _reported_facts = attrgetter(
     "id.queue", "attempt", "started_unix_ms", "job.name", "job.headers", "job.created_unix_ms",
-    "job.due_unix_ms", "job.started_unix_ms", "job.tries", "job.snoozes",
+    "job.due_unix_ms", "job.started_unix_ms", "job.snoozes",
 )  # fmt: skip
 """All that counters, statistics and the log read of a held job, but for its id."""
 

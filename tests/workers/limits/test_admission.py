@@ -251,7 +251,9 @@ async def test_a_queue_comes_under_a_limit_with_the_jobs_that_wait_for_another_o
 async def test_attempts_lost_before_a_job_was_parked_stay_counted() -> None:
     async with at_work(JobWorld(), AdmissionChore) as world:
         await world.enqueue(Job("f"))
-        await world.claim("w")
+        held = await world.claim("w")
+        assert held
+        await world.record_start(held)
         await world.sessions["w"].close()
         await _limits(world).set("queue.q", Rule(concurrency=1))
         await settle(200)

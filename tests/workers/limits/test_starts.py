@@ -194,7 +194,9 @@ async def test_a_job_whose_only_worker_was_lost_gives_its_slot_up_and_remembers_
     async with at_work(JobWorld(), AdmissionChore) as world:
         await _set(world, concurrency=1)
         await _enqueue(world, 1)
-        await world.claim()
+        held = await world.claim()
+        assert held
+        await world.record_start(held)
         await _enqueue(world, 1, "mail")
         await _let_time_out(world, 4)
         assert await _ready(world, "mail") == 0

@@ -86,7 +86,7 @@ def test_a_failure_after_a_request_to_end_is_a_cancellation_but_a_return_is_not(
 
 
 def test_a_job_lost_with_too_many_workers_is_dead_before_it_starts() -> None:
-    found = held(Job("f", attempts_max=2, tries=1), claims=2)
+    found = held(Job("f", attempts_max=2, tries=1, started_claim=1), claims=2)
     found.started_unix_ms = 0
     found.record_losses()
     verdict = before_start(found, "w", NOW)

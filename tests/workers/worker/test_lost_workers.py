@@ -88,7 +88,8 @@ class Shop:
         """Claim the first job as a worker that is lost before it starts it."""
         client, places = self.store.client, self.store.places
         async with client.session() as session:
-            if with_tombstone:
+            if with_tombstone:  # as any worker since 0.5.0
+                await losses.mark_recording(client, places)
                 await client.txn(success=[losses.tombstone(places, "gone", session.lease)])
             at = places.queue("default")
             place = at.parked if is_left else at.ready
@@ -112,25 +113,19 @@ async def test_only_the_jobs_that_had_begun_are_dead_in_doubt(cluster: LocalClus
     assert len(await shop.started()) == 18
 
 
+@pytest.mark.parametrize("is_parked", [False, True])
 @pytest.mark.parametrize(
-    ("tombstones", "is_parked", "attempt"),
-    [
-        ([True] * 3, False, 1),
-        ([False], False, 2),
-        ([False, True], False, 2),
-        ([True], True, 1),
-        ([True, True], True, 1),
-        ([False, True], True, 2),
-    ],
+    ("is_old", "attempts_max", "state"),
+    [(False, 1, State.DONE), (True, 1, State.DEAD), (False, 5, State.DONE), (True, 5, State.DONE)],
 )
 @in_loop
-async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_start(
-    cluster: LocalCluster, tombstones: list[bool], is_parked: bool, attempt: int
+async def test_a_lost_claim_is_free_unless_a_single_attempt_may_have_begun_without_a_record(
+    cluster: LocalCluster, is_old: bool, attempts_max: int, state: State, is_parked: bool
 ) -> None:
     shop = Shop(cluster)
-    job, client, places = await shop.enqueue("a"), shop.store.client, shop.store.places
-    for each in tombstones:
-        await shop.lose(with_tombstone=each)
+    job = await shop.enqueue("a", attempts_max=attempts_max)
+    client, places = shop.store.client, shop.store.places
+    await shop.lose(with_tombstone=not is_old)
     if is_parked:
         (kv,) = (await client.get(places.queue("default").ready, prefix=True)).kvs
         stored = decode_job(kv.value)
@@ -140,7 +135,8 @@ async def test_a_lost_claim_is_free_only_if_its_worker_would_have_recorded_a_sta
     shop.go.set()
     async with shop.doomed(1):
         ending = await shop.store.wait(job)
-    assert (ending.attempt, len(ending.history)) == (attempt, attempt - 1)
+    assert (ending.state, ending.attempt) == (state, 1)
+    assert len(await shop.started()) == (state is State.DONE)
 
 
 @pytest.mark.parametrize("times", [1, 2])
@@ -313,8 +309,9 @@ async def test_the_stored_forms_are_those_of_the_golden_file(cluster: LocalClust
         assert msgspec.json.encode(value).decode() == golden[name]
     shop = Shop(cluster)
     await shop.lose(with_tombstone=True)
-    (kv,) = (await shop.store.client.get(shop.store.places.features, prefix=True)).kvs
+    kv, mark = (await shop.store.client.get(shop.store.places.features, prefix=True)).kvs
     assert kv.key.decode().startswith(golden["tombstone"])
+    assert mark.key.decode() == golden["recording"]
 
 
 @pytest.mark.parametrize("was_lost", [False, True])

@@ -10,9 +10,10 @@ from coord.simulation.chaos.jobs.jobs import NO_NUMBER, PARTS, STEPS
 from coord.simulation.chaos.jobs.plan import Kind
 from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.job_rules import Entry
+from coord.workers.jobs.attempts import LOST, LOST_IN_COMPANY
 from coord.workers.jobs.job import JobId, plain_result
 from coord.workers.jobs.states import State
-from coord.workers.worker.held_job import INTERRUPTED, LOST, LOST_IN_COMPANY
+from coord.workers.worker.held_job import INTERRUPTED
 
 
 @frozen

@@ -8,8 +8,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_ms
 from coord.simulation.jobs.combinations.plan import TENANT
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
+from coord.workers.jobs.attempts import MAY_HAVE_BEGUN
 from coord.workers.jobs.job import JobOutcome
-from coord.workers.jobs.losses import MAY_HAVE_BEGUN
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelineKeys, stage_of

@@ -15,7 +15,8 @@ from coord.protocol.requests import PutReply, TxnReply
 from coord.recipes.parts.timer import Timer
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, settle
-from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs import attempts
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, end_held, enqueue, queue_limit, report_start, retry
@@ -87,6 +88,12 @@ class JobWorld:
         ending = JobOutcome(state, job.name, held.create_revision)
         move = end_held(self.places, job_id, job, worker, ending)
         return (await self.take(move)).succeeded
+
+    async def record_start(self, held: KeyValue) -> None:
+        """Record the start of a claimed job with the key `held`, so that its loss is an attempt."""
+        job = read_held(self.places, held)[2]
+        job = attempts.started(job, held.claims, attempts.used(job) + 1, in_company=False)
+        await self.client.put(held.key, encode_job(job), ignore_lease=True)
 
     async def retry(self, held: KeyValue, after_ms: int) -> bool:
         """Let a claimed job with the key `held` wait for a retry; return whether that succeeded."""

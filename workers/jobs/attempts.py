@@ -1,0 +1,203 @@
+"""Counts the attempts of a job. No I/O, and no other module reads or writes these fields of `Job`.
+
+    attempts used = tries + started_claim
+
+An attempt is used by its start, and a claim is no attempt. When a lease ends, the store returns a
+job with its last value, so a worker writes a start into that value first (`started`). The store
+also numbers the claims of a key, and `started_claim` is the number of the claim that was started.
+
+    tries               the attempts used, less `started_claim`; negative only beside that
+    started_claim       0, unless a start is recorded that has no outcome yet
+    started_in_company  whether a crash of that run may be the fault of other jobs
+    lost                how many used attempts were lost with workers, and are not in the history
+    was_lost            whether a claim was lost since the last run that had an outcome
+    crashes             how many runs in a row have ended with their worker or a shared process
+    lost_at             revisions of lost claims that count for now; see `needs_proof`
+
+The events are `claimed`, `started`, `progressed`, `lost`, `crashed` and `ended`. Each returns the
+job as it has to be stored afterwards.
+"""
+
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.model import KeyValue
+from coord.workers.jobs.job import Attempt, Job
+
+RECORD_BYTES = 256  # what the record of a start adds to a job, at most
+LOST = "its worker was lost"
+LOST_IN_COMPANY = f"{LOST} with other jobs in it; not counted"
+CRASHED_IN_COMPANY = "its process crashed with other jobs in it; not counted"
+MAY_HAVE_BEGUN = "a worker that was lost may have begun it"
+
+
+@frozen
+class Claimed:
+    """A job that was just claimed.
+
+    Attributes:
+        job: the job, with its lost attempts in its history.
+        attempt: the number of the attempt that it may start.
+        losses: how many attempts were lost since a worker last wrote it.
+    """
+
+    job: Job
+    attempt: int
+    losses: int
+
+
+# --- the state ---
+
+
+def used(job: Job) -> int:
+    """Return how many attempts a job has started since its last progress."""
+    return job.tries + job.started_claim
+
+
+def current(job: Job, claims: int) -> int:
+    """Return the number of the attempt that a held job makes under its claim number `claims`."""
+    return used(job) + (job.started_claim != claims)
+
+
+def is_started(job: Job) -> bool:
+    """Tell whether a job has the record of a start."""
+    return job.started_claim > 0
+
+
+def is_in_company(job: Job) -> bool:
+    """Tell whether a crash of its run would say nothing against a job."""
+    return job.started_in_company or not job.started_claim
+
+
+def crashes(job: Job) -> int:
+    """Return how many runs in a row have ended with their worker, or with a shared process."""
+    return job.crashes
+
+
+def spared(job: Job) -> int:
+    """Return how often the last attempt of a job was repeated, as far as its history shows."""
+    last_runs = (run for run in job.history if run.number == job.attempts_max)
+    return sum(run.cause.startswith((LOST_IN_COMPANY, CRASHED_IN_COMPANY)) for run in last_runs)
+
+
+def has_losses(job: Job, claims: int) -> bool:
+    """Tell whether `claimed` has anything to count for the claim number `claims`."""
+    return claims > 1 or job.lost > 0 or job.started_claim > 0
+
+
+def must_record(job: Job, attempt: int) -> bool:
+    """Tell whether even a short run must not begin before its start is recorded."""
+    return attempt >= job.attempts_max or job.was_lost or job.crashes > 0
+
+
+def has_room_for_record(kv: KeyValue) -> bool:
+    """Tell whether the start of a job can be recorded; if not, each of its claims counts."""
+    return len(kv.value) + RECORD_BYTES <= VALUE_BYTES_MAX
+
+
+def needs_proof(job: Job, lost_claims: int) -> bool:
+    """Tell whether a job would run twice if its lost worker was too old to record starts."""
+    return job.attempts_max == 1 and (bool(job.lost_at) or (lost_claims == 1 and not used(job)))
+
+
+def unproven_loss(job: Job) -> int:
+    """Return the revision in which a job was lost before it was parked; 0 if none is noted."""
+    return min(job.lost_at, default=0)
+
+
+def expiry_cause(job: Job, cause: str) -> str:
+    """Return why a job has expired. A short run leaves no record if its worker is lost."""
+    return f"{cause}, but {MAY_HAVE_BEGUN}" if job.was_lost or job.lost_at else cause
+
+
+# --- the events ---
+
+
+def claimed(job: Job, claims: int, *, trusts_records: bool = True) -> Claimed:
+    """Count what a job has lost before its claim number `claims`.
+
+    The last of several attempts is repeated if it was lost in company.
+
+    Args:
+        job: the value of the claimed key.
+        claims: the store's count for that key, with this claim.
+        trusts_records: whether a lost claim without a record is known not to have started.
+    """
+    job = lost(job, claims - 1, trusts_records=trusts_records)
+    unstarted = len(job.lost_at) if trusts_records else 0
+    count = max(0, job.tries - unstarted)
+    losses = min(max(0, job.lost - unstarted), count)
+    is_spared = losses > 0 and job.started_in_company and 1 < job.attempts_max == count
+    for number in range(count - losses + 1, count + 1):
+        cause = LOST_IN_COMPANY if is_spared and number == count else LOST
+        job = job.with_run(Attempt(number, cause))
+    count -= is_spared
+    job = replace(
+        job, tries=count, lost=0, lost_at=(), started_in_company=False, crashes=job.crashes + losses
+    )
+    return Claimed(job, count + 1, losses)
+
+
+def started(job: Job, claims: int, attempt: int, *, in_company: bool) -> Job:
+    """Record that an attempt starts or runs under the claim number `claims`."""
+    return replace(job, tries=attempt - claims, started_claim=claims, started_in_company=in_company)
+
+
+def progressed(job: Job) -> Job:
+    """Count anew after a checkpoint or a step: the attempt that runs is the first."""
+    return replace(job, tries=is_started(job) - job.started_claim, crashes=0)
+
+
+def lost(job: Job, claims: int, *, trusts_records: bool = True) -> Job:
+    """Let a job itself count the `claims` of its key, which were all lost, as a new key needs."""
+    if not (claims or job.started_claim):
+        return job
+    unrecorded = 0 if trusts_records else max(0, claims - job.started_claim)
+    return replace(
+        job, tries=max(0, used(job)) + unrecorded, lost=job.lost + is_started(job) + unrecorded,
+        started_claim=0, was_lost=True,
+    )  # fmt: skip
+
+
+def parked(job: Job, kv: KeyValue) -> Job:
+    """Like `lost`, for a ready job (`kv`) that is parked; a proof is left to its next worker."""
+    has_room = has_room_for_record(kv)
+    if has_room and kv.claims and not job.lost_at and needs_proof(job, kv.claims):
+        return replace(lost(job, kv.claims, trusts_records=False), lost_at=(kv.create_revision,))
+    return lost(job, kv.claims, trusts_records=has_room)
+
+
+def crashed(job: Job) -> Job:
+    """Note that a run has ended with a process that it shared with other jobs."""
+    return replace(job, crashes=job.crashes + 1, was_lost=False)
+
+
+def ended(job: Job) -> Job:
+    """Note that a run has had an outcome of its own, good or bad."""
+    return replace(job, crashes=0, was_lost=False) if job.crashes or job.was_lost else job
+
+
+def released(job: Job) -> Job:
+    """Take back the record of a start, because a verdict says whether the attempt counts."""
+    if not job.started_claim:
+        return job
+    return replace(job, tries=used(job) - 1, started_claim=0, started_in_company=False)
+
+
+def waiting_for(job: Job, attempt: int) -> Job:
+    """Return a job without a record of a start whose next attempt has this number."""
+    return replace(job, tries=attempt - 1)
+
+
+def with_record_of(job: Job, other: Job) -> Job:
+    """Return a job with the count of `other` and nothing more, for one that has little room."""
+    return replace(job, tries=other.tries, started_claim=other.started_claim)
+
+
+def reset(job: Job) -> Job:
+    """Return a job that has made no attempt, as a replay needs it."""
+    return replace(
+        job, tries=0, started_claim=0, started_in_company=False, lost=0, was_lost=False, crashes=0,
+        lost_at=(),
+    )  # fmt: skip
