@@ -84,6 +84,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.steward.steward": "Steward",
         "coord.workers.steward.chore": "Chore Tenure Term",
         "coord.workers.testing.kit": "AsyncKit Kit",
+        "coord.workers.testing.kit_failures": "UnnoticedFailure",
         "coord.workers.testing.kit_flows": "NotDeterministic",
         "coord.workers.testing.kit_world": "StillRunning Stuck",
         "coord.workers.testing.running_worker": "working",

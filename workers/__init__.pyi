@@ -149,6 +149,7 @@ from coord.workers.steward.chore import Term as Term
 from coord.workers.steward.steward import Steward as Steward
 from coord.workers.testing.kit import AsyncKit as AsyncKit
 from coord.workers.testing.kit import Kit as Kit
+from coord.workers.testing.kit_failures import UnnoticedFailure as UnnoticedFailure
 from coord.workers.testing.kit_flows import NotDeterministic as NotDeterministic
 from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck

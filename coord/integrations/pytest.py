@@ -3,29 +3,46 @@
 pytest imports it wherever coord is installed, so the rest of coord is imported only when needed.
 """
 
-from collections.abc import Iterator
+import logging
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 if TYPE_CHECKING:
     from coord.workers.facade.app import App
+    from coord.workers.facade.connections import Connections
+    from coord.workers.jobs.store import JobStore
     from coord.workers.testing.kit import Kit
 
 _MARKER = "coord_cluster"
 _REFUSAL = f"this test uses a real cluster; give it the fixture `kit`, or the marker {_MARKER}"
+_UNNOTICED = "jobs that failed unnoticed"
+_TRACEBACKS_MAX = 5
+_GUARD = "coord-guard"
+_KIT = pytest.StashKey["Kit"]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Declare the setting."""
+    """Declare the settings."""
     parser.addini("coord_app", "The App for the fixture `kit`, as for -A; switches the guard on.")
+    parser.addini("coord_eager", "Whether `kit` runs jobs as they are enqueued.", "bool")
+    parser.addini("coord_check_failures", "Whether a job that fails unnoticed fails.", "bool")
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, None, None]:
+    """Switch the guard on before a conftest.py or another plugin imports the application."""
+    _guard(early_config)
+    return (yield)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Declare the marker, and switch the guard on."""
+    """Declare the marker, and switch the guard on if this plugin was loaded late."""
     config.addinivalue_line("markers", f"{_MARKER}: may use a real cluster of coord")
-    if config.getini("coord_app"):
-        config.pluginmanager.register(_Guard())
+    config.pluginmanager.register(_Unnoticed(config))
+    _guard(config)
 
 
 @pytest.fixture
@@ -33,40 +50,82 @@ def coord_app(pytestconfig: pytest.Config) -> "App":
     """Return the application that the setting `coord_app` names; override it to give another."""
     from coord.workers.facade.load import load_app
 
-    if not (path := pytestconfig.getini("coord_app")):
+    if (guard := _guard(pytestconfig)) is None:
         pytest.fail('name the App in the settings of pytest: coord_app = "shop.jobs:app"', False)
-    return load_app(path)
+    with guard.reaching(guard.scratch):
+        return load_app(pytestconfig.getini("coord_app"))
 
 
 @pytest.fixture
-def kit(coord_app: "App") -> Iterator["Kit"]:
+def kit(coord_app: "App", request: pytest.FixtureRequest) -> Iterator["Kit"]:
     """Run the jobs of the application in the test's process, on a clock that starts now."""
     from datetime import UTC, datetime
 
     from coord.workers.testing.kit import Kit
 
-    with Kit(coord_app, start=datetime.now(UTC).isoformat()) as entered:
+    with Kit(
+        coord_app,
+        start=datetime.now(UTC).isoformat(),
+        check_failures=request.config.getini("coord_check_failures"),
+        eager=request.config.getini("coord_eager"),
+    ) as entered:
+        request.node.stash[_KIT] = entered
         yield entered
+        del request.node.stash[_KIT]
+
+
+def _guard(config: pytest.Config) -> "_Guard | None":
+    """Return the guard, which is created at the first call; None without the setting."""
+    if config.getini("coord_app") and not config.pluginmanager.has_plugin(_GUARD):
+        guard, stack = _Guard(), ExitStack()
+        config.pluginmanager.register(guard, _GUARD)
+        stack.enter_context(guard.reaching(guard.scratch))
+        config.add_cleanup(stack.close)
+    found: _Guard | None = config.pluginmanager.get_plugin(_GUARD)
+    return found
 
 
 class _Guard:
-    """Fails a test in which an App connects outside a kit, even if the error is swallowed."""
+    """Keeps every App from real clusters.
+
+    Outside of tests, as at an import, an App gets a store in memory that nobody reads. A test in
+    which one connects outside a kit fails, even if the error is swallowed.
+    """
 
     _has_refused = False
+
+    def __init__(self) -> None:
+        from coord.testing.local import LocalCluster
+        from coord.workers.facade.connections import Connections
+
+        self._real = Connections.store
+        self._scratch = LocalCluster()
+
+    @contextmanager
+    def reaching(self, store: Any) -> Iterator[None]:
+        """Give every App its store by a function, within a block."""
+        from coord.workers.facade.connections import Connections
+
+        async def reach(connections: "Connections") -> Any:
+            return await store(connections)
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Connections, "store", reach)  # a kit's subclass has its own
+            yield
+
+    async def scratch(self, connections: "Connections") -> "JobStore":
+        """Return a store in memory."""
+        return connections.store_on(self._scratch.client())
+
+    async def _refuse(self, _: "Connections") -> None:
+        self._has_refused = True
+        raise RuntimeError(_REFUSAL)
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Iterator[None]:
         """Guard a test with its fixtures of all scopes, such as Django's `setUpTestData`."""
-        from coord.workers.facade.connections import Connections
-
-        async def refuse(_: Connections) -> Any:
-            self._has_refused = True
-            raise RuntimeError(_REFUSAL)
-
         self._has_refused = False
-        with pytest.MonkeyPatch.context() as patch:
-            if not item.get_closest_marker(_MARKER):
-                patch.setattr(Connections, "store", refuse)  # a kit's subclass has its own
+        with self.reaching(self._real if item.get_closest_marker(_MARKER) else self._refuse):
             yield
 
     @pytest.fixture(autouse=True)
@@ -74,3 +133,58 @@ class _Guard:
         yield
         if self._has_refused:
             pytest.fail(_REFUSAL, pytrace=False)
+
+
+class _Unnoticed(logging.Handler):
+    """Lists after the tests what their kits have logged, which pytest hides if they pass."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        super().__init__()
+        self._logged: list[str] = []
+        self._reported: list[tuple[str, str]] = []
+        logger = logging.getLogger("coord.kit")
+        logger.addHandler(self)
+        config.add_cleanup(lambda: logger.removeHandler(self))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._logged.append(record.getMessage())
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+        """Check the fixture's kit in the test itself, so that this fails and not its teardown."""
+        __tracebackhide__ = True
+        kit = item.stash.get(_KIT, None)
+        try:
+            yield
+        except BaseException:
+            if kit is not None:
+                kit._check(may_raise=False)
+            raise
+        if kit is not None:
+            try:
+                kit._check()
+            except AssertionError as error:
+                raise error.with_traceback(None) from None
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Add them to the report, which also reaches the main process of pytest-xdist."""
+        report = yield
+        report.sections += [(_UNNOTICED, each) for each in self._logged]
+        self._logged.clear()
+        return report
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Keep those of tests that have passed; the others are shown with their failures."""
+        if report.passed:
+            own = (text for title, text in report.sections if title == _UNNOTICED)
+            self._reported += [(report.nodeid, text) for text in own]
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        """Print them."""
+        if self._reported:
+            terminalreporter.section(_UNNOTICED, yellow=True)
+            for number, (test, text) in enumerate(self._reported):
+                shown = text if number < _TRACEBACKS_MAX else text.partition("\n")[0]
+                terminalreporter.line(f"{test}: {shown}")
+            terminalreporter.line("With coord_check_failures = true, such a test fails.")

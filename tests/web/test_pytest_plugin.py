@@ -34,3 +34,38 @@ def test_the_guard_covers_fixtures_that_tests_share(start, tmp_path):
     log = (tmp_path / "log").read_text()
     assert "3 passed, 1 error" in log, log
     assert "ERROR test_shop.py::test_forgetful" in log
+
+
+SHOP = """
+import os
+from coord.workers import App
+
+app = App(space=os.path.basename(os.environ["SCRATCH"]) + "/")
+ship = app.job(name="ship")(lambda: {}["tea"])
+app.schedule("billing", "* * * * *", ship.call())
+"""
+TESTS = """
+import pytest
+from shop import app, ship
+
+def test_forgetful(kit):
+    ship.enqueue()
+
+@pytest.mark.coord_cluster
+def test_nothing_has_arrived():
+    assert not app.schedules.list()
+"""
+
+
+@pytest.mark.parametrize(("checks", "end"), [("false", "2 passed"), ("true", "1 failed, 1 passed")])
+def test_imports_reach_no_cluster_and_unnoticed_failures_are_shown(start, tmp_path, checks, end):
+    settings = f"[pytest]\ncoord_app = shop\ncoord_eager = true\ncoord_check_failures = {checks}"
+    files = {"shop.py": SHOP, "conftest.py": "import shop", "test_shop.py": TESTS}
+    for name, text in {**files, "pytest.ini": settings}.items():
+        (tmp_path / name).write_text(text)
+    command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"
+    start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
+    log = (tmp_path / "log").read_text()
+    assert f"{end} in" in log, log
+    assert "has failed and waits: KeyError: 'tea'" in log
+    assert 'shop.py", line' in log

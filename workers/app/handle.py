@@ -26,7 +26,8 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, refuse_in_body, report_wait
-from coord.workers.app.timeouts import explain_timeout
+from coord.workers.app.driven import driven
+from coord.workers.app.timeouts import explained
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
@@ -84,8 +85,9 @@ class AsyncJobHandle(Generic[R]):
         limit. The body of a durable function needs neither.
 
         Raises:
-            TimeoutError: the job has not ended; it continues. The message says what it waits for;
-                finding that out can take half a second more.
+            TimeoutError: the job has not ended; it continues. The message says what it waits for,
+                and a note has the traceback of its last failed attempt. Finding that out can take
+                half a second more.
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored.
         """
@@ -102,7 +104,7 @@ class AsyncJobHandle(Generic[R]):
             except TimeoutError as error:
                 if type(error) is not TimeoutError:  # another cause, such as the test kit's Stuck
                     raise
-                raise TimeoutError(f"{error}: {await explain_timeout(store, self.id)}") from None
+                raise await explained(error, store, self.id, self.codecs) from None
 
     async def result(
         self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
@@ -171,7 +173,8 @@ class AsyncJobHandle(Generic[R]):
             Refused: it has succeeded without such a value.
         """
         refuse_in_body("wait_for_state")
-        values, last = follow_state(await self._reached(), self.id, name), "not set"
+        store = await self._reached()
+        values, last = driven(store, follow_state(store, self.id, name)), "not set"
         late = f"state {name!r} of job {self.id} is not as awaited"
         async with time_limit(to_seconds("timeout", timeout, None), late), aclosing(values):
             async for stored in values:
@@ -196,7 +199,8 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob, Misuse, Undecodable, StorageUnavailable: as for `get_state`.
         """
         refuse_in_body("stream")
-        async with aclosing(follow_stream(await self._reached(), self.id, name, offset)) as batches:
+        store = await self._reached()
+        async with aclosing(driven(store, follow_stream(store, self.id, name, offset))) as batches:
             async for items in batches:
                 for item in items:
                     value = await self._published(name, item.value, kind)

@@ -3,24 +3,37 @@
 import asyncio
 
 from coord.errors import CoordError
+from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.tracebacks import headline
 
 EXPLAIN_S = 0.5  # the caller's time is already up
 
 
-async def explain_timeout(store: JobStore, job_id: JobId) -> str:
-    """Return what a job waits for, and which store and space were asked."""
+async def explained(
+    error: TimeoutError, store: JobStore, job_id: JobId, codecs: Codecs | None
+) -> TimeoutError:
+    """Return an error that also says what a job waits for, where, and how it has last failed."""
     # Imported here because they are slow to import, and most waits succeed.
     from coord.workers.pipelines.job_explanation import explain_job
     from coord.workers.pipelines.store import PipelineStore
 
+    cause = ""
     try:
         async with asyncio.timeout(EXPLAIN_S):
             pipelines = PipelineStore(store.client, store.places, store.site.timer)
-            found = await explain_job(pipelines, job_id)
-        why = "; ".join(each.words for each in found.reasons)
-    except (CoordError, TimeoutError) as error:
-        why = f"its state could not be read ({str(error) or 'no answer in time'})"
+            why = "; ".join(each.words for each in (await explain_job(pipelines, job_id)).reasons)
+            found = await store.find(job_id)
+        if found is not None and found.job is not None and found.job.history:
+            cause = found.job.history[-1].cause.strip("\n")
+            cause = cause if codecs is None else codecs.decode_output(found.name, cause)
+            why += f"; its last attempt has ended with {headline(cause)}"
+    except (CoordError, TimeoutError) as fault:
+        why = f"its state could not be read ({str(fault) or 'no answer in time'})"
     location = getattr(store.client, "location", "a store for tests")
-    return f"{why}. It is in the space {store.places.space.decode(errors='replace')} of {location}"
+    space = store.places.space.decode(errors="replace")
+    late = TimeoutError(f"{error}: {why}. It is in the space {space} of {location}")
+    if "\n" in cause:
+        late.add_note(cause)
+    return late

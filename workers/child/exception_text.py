@@ -131,5 +131,5 @@ _IMPORTING = (
 _PACKAGE = os.path.dirname(os.path.dirname(hooks.__file__))
 _OURS = (
     os.path.dirname(__file__) + os.sep,
-    *(os.path.join(_PACKAGE, folder, "") for folder in ("app", "facade", "flows")),
+    *(os.path.join(_PACKAGE, folder, "") for folder in ("app", "facade", "flows", "testing")),
 )

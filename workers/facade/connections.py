@@ -86,6 +86,10 @@ class Connections:
                 del self._by_loop[loop]
             raise
 
+    def store_on(self, client: JobClient) -> JobStore:
+        """Return the application's job store on a client."""
+        return JobStore(client, self._places, self._timer, seal=self._seal)
+
     def wait(self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine on the application's own thread and wait for its result."""
         try:
@@ -139,8 +143,7 @@ class Connections:
 
     async def _enter(self) -> _Connected:
         leaving = self._kept_open()
-        store = JobStore(await anext(leaving), self._places, self._timer, seal=self._seal)
-        return _Connected(store, leaving)
+        return _Connected(self.store_on(await anext(leaving)), leaving)
 
     async def _kept_open(self) -> AsyncGenerator[JobClient, None]:
         """Yield a client. A loop closes its generators when it ends, and so also this client."""

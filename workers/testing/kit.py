@@ -15,6 +15,7 @@ Only the child processes are replaced: jobs run in the test process.
 """
 
 import asyncio
+import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
@@ -34,14 +35,17 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.kit_calls import Driver
+from coord.workers.testing.kit_failures import UnnoticedFailure, error_about
 from coord.workers.testing.kit_log import words_to_logging
 from coord.workers.testing.kit_reach import KitConnections, KitPortal, refuse_in_a_loop, waiting_in
+from coord.workers.testing.kit_stores import waiting_in_world
 from coord.workers.testing.kit_world import KitWorld
 from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
 
 START = "2026-01-01T00:00:00"
 PATIENCE_S = 5.0
+UNNOTICED_LOGGER = "coord.kit"
 if TYPE_CHECKING:
     from coord.workers import blocking
 
@@ -53,6 +57,55 @@ class _Common:
     """The common part of both kits; `_world` exists while the kit is entered."""
 
     _world: KitWorld
+
+    def __init__(
+        self,
+        app: App,
+        *,
+        start: str = START,
+        patience: Duration | None = None,
+        patience_s: float = PATIENCE_S,
+        check_flows: bool = True,
+        check_failures: bool = False,
+        eager: bool = False,
+    ) -> None:
+        """Prepare the kit.
+
+        Args:
+            app: the application, which uses the kit while that is entered.
+            start: the initial time in ISO 8601 format, in UTC unless it has an offset.
+            patience: how long, in real time, a coroutine may wait for something outside the kit.
+            check_flows: whether to check that durable functions do the same at each replay. Each
+                one that returns is then replayed once more.
+            check_failures: whether leaving the kit raises `UnnoticedFailure` if a job has failed
+                and the test has not read its state or result since. If not, that is logged.
+            eager: whether enqueuing, and sending a signal, also run everything that can run.
+        """
+        self._app = app
+        self._start = start
+        self._patience_s = to_seconds("patience", patience, patience_s, PATIENCE_S)
+        self._check_flows = check_flows
+        self._check_failures = check_failures
+        self._is_eager = eager
+
+    def _new_world(self, driver: Driver | None = None) -> KitWorld:
+        return KitWorld(
+            self._app,
+            self._start,
+            self._patience_s,
+            driver,
+            check_flows=self._check_flows,
+            is_eager=self._is_eager,
+        )
+
+    async def _report_failures(self, *, may_raise: bool = True) -> None:
+        """Raise or log the failures that the test has not looked at."""
+        if failures := await self._world.unnoticed():
+            error = error_about(UnnoticedFailure, "the test has not looked at that", failures)
+            if self._check_failures and may_raise:
+                raise error
+            notes = getattr(error, "__notes__", ())
+            logging.getLogger(UNNOTICED_LOGGER).error("%s", "\n".join((str(error), *notes)))
 
     @property
     def now_unix_ms(self) -> int:
@@ -99,42 +152,10 @@ class Kit(_Common):
     Methods that wait, such as `handle.result()`, first run everything that can run.
     """
 
-    def __init__(
-        self,
-        app: App,
-        *,
-        start: str = START,
-        patience: Duration | None = None,
-        patience_s: float = PATIENCE_S,
-        check_flows: bool = True,
-    ) -> None:
-        """Prepare the kit.
-
-        Args:
-            app: the application, which uses the kit while that is entered.
-            start: the initial time in ISO 8601 format, in UTC unless it has an offset.
-            patience: how long, in real time, a coroutine job may wait for something outside the
-                kit.
-            check_flows: whether to check that durable functions do the same at each replay. Each
-                one that returns is then replayed once more.
-        """
-        patience_s = to_seconds("patience", patience, patience_s, PATIENCE_S)
-        self._app = app
-        self._start = start
-        self._patience_s = patience_s
-        self._check_flows = check_flows
-        self._leaving = ExitStack()
-
     def __enter__(self) -> Self:
         refuse_in_a_loop()
         self._driver = Driver(self._nest)
-        self._world = KitWorld(
-            self._app,
-            self._start,
-            self._patience_s,
-            self._driver.place,
-            check_flows=self._check_flows,
-        )
+        self._world = self._new_world(self._driver)
         self._portal = KitPortal(self._wait_for)
         with ExitStack() as stack:
             stack.callback(self._world.close)
@@ -145,7 +166,8 @@ class Kit(_Common):
         return self
 
     def __exit__(self, *error: object) -> None:
-        self._leaving.close()
+        with self._leaving:
+            self._check(may_raise=not any(error))
 
     def run(self) -> None:
         """Run everything that can run now, including the jobs that result from it.
@@ -210,6 +232,9 @@ class Kit(_Common):
         """A blocking GateStore."""
         return cast("blocking.GateStore", self._face(GateStore))
 
+    def _check(self, *, may_raise: bool = True) -> None:
+        self._driver.drive(self._report_failures(may_raise=may_raise))
+
     def _face(self, kind: Callable[[LocalClient, KeyLayout, Timer], object]) -> BlockingProxy:
         return wrap(self._portal, _made(kind, self._world))
 
@@ -223,31 +248,14 @@ class Kit(_Common):
 class AsyncKit(_Common):
     """The kit for tests with an event loop; functions other than coroutines run in threads.
 
-    Nothing runs by itself: call `await kit.run()` before awaiting a result.
+    As in `Kit`, methods that wait first run everything that can run. While the test has other
+    tasks, which may yet let time pass, `Stuck` is raised only after `patience`.
     """
 
-    def __init__(
-        self,
-        app: App,
-        *,
-        start: str = START,
-        patience: Duration | None = None,
-        patience_s: float = PATIENCE_S,
-        check_flows: bool = True,
-    ) -> None:
-        """Prepare; see `Kit`."""
-        patience_s = to_seconds("patience", patience, patience_s, PATIENCE_S)
-        self._app = app
-        self._start = start
-        self._patience_s = patience_s
-        self._check_flows = check_flows
-        self._leaving = AsyncExitStack()
-
     async def __aenter__(self) -> Self:
-        self._world = KitWorld(
-            self._app, self._start, self._patience_s, check_flows=self._check_flows
-        )
-        portal = KitPortal(waiting_in(asyncio.get_running_loop()))
+        self._world = self._new_world()
+        wait = waiting_in(asyncio.get_running_loop())
+        portal = KitPortal(lambda work: wait(self._world.awaited(work)))
         async with AsyncExitStack() as stack:
             stack.callback(self._world.close)
             stack.enter_context(_entered(self._app, self._world, portal))
@@ -260,7 +268,8 @@ class AsyncKit(_Common):
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        await self._leaving.aclose()
+        async with self._leaving:
+            await self._report_failures(may_raise=not any(error))
 
     async def run(self) -> None:
         """See `Kit.run`."""
@@ -300,7 +309,7 @@ class AsyncKit(_Common):
     @property
     def pipelines(self) -> PipelineStore:
         """The pipelines."""
-        return _made(self._pipelines, self._world)
+        return waiting_in_world(_made(self._pipelines, self._world), self._world)
 
     @property
     def limits(self) -> LimitStore:
@@ -310,7 +319,7 @@ class AsyncKit(_Common):
     @property
     def gates(self) -> GateStore:
         """The gates."""
-        return _made(GateStore, self._world)
+        return waiting_in_world(_made(GateStore, self._world), self._world)
 
 
 @contextmanager

@@ -40,6 +40,7 @@ class Driver:
         self._stops: list[asyncio.Future[None]] = []
         self._nest = nest
         self._under_way = 0
+        self._hosting = threading.Lock()
 
     async def place(self, attempt: Execution) -> object:
         """Stop the loop and call a function then; see InlineChildPool."""
@@ -85,6 +86,17 @@ class Driver:
             if not task.done():
                 task.cancel()
                 self._loop.run_until_complete(asyncio.wait((task,)))
+
+    async def host(self, work: Coroutine[Any, Any, R]) -> R:
+        """Await a coroutine in this loop, also from another, such as that of a test client."""
+        if asyncio.get_running_loop() is self._loop:
+            return await work
+
+        def drive_alone() -> R:
+            with self._hosting:
+                return self.drive(work)
+
+        return await asyncio.to_thread(drive_alone)
 
     def close(self) -> None:
         """Cancel all remaining tasks, and close the loop."""

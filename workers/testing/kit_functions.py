@@ -27,6 +27,8 @@ class KitFunctions:
         self._app = app
         self._timer = timer
         self._failures: dict[str, deque[BaseException]] = {}
+        self.failed_on_purpose: set[str] = set()
+        """The jobs whose last attempt has raised an error of `fail_next`."""
         self._stops: dict[str, deque[int]] = {}
 
     @property
@@ -50,7 +52,8 @@ class KitFunctions:
         if found is None:
             return None
         failures, stops = self._failures.get(name, deque()), self._stops.get(name, deque())
-        return KitFunction(attrs.evolve(found, timer=self._timer), failures, stops, self._inspector)
+        runnable = attrs.evolve(found, timer=self._timer)
+        return KitFunction(runnable, failures, self.failed_on_purpose, stops, self._inspector)
 
     def fail_next(self, name: str, error: BaseException, times: int) -> None:
         """Let the next attempts of a job function raise `error` instead of running.
@@ -73,6 +76,7 @@ class KitFunction:
 
     _runnable: Runnable
     _failures: deque[BaseException]
+    _on_purpose: set[str]
     _stops: deque[int] = attrs.Factory(deque)
     _inspector: Inspector | None = None
 
@@ -109,7 +113,9 @@ class KitFunction:
     def call(self, context: JobContext, args: Mapping[str, object]) -> object:
         """Call the function, unless it has to fail."""
         if self._failures:
+            self._on_purpose.add(context.id)
             raise self._failures.popleft()
+        self._on_purpose.discard(context.id)
         if self._stops:
             _stop_after(context, self._stops.popleft())
         inspector_here.set(self._inspector)

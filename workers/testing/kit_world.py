@@ -5,26 +5,30 @@ when all tasks are waiting, the store gets no requests, and no job is claimed.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Sized
+from collections.abc import AsyncIterator, Callable, Coroutine, Sized
 from contextlib import asynccontextmanager
+from contextvars import ContextVar, copy_context
 from typing import Any, TypeVar
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
+from coord.workers.app.context import current_job
 from coord.workers.codecs.sealing import seal
 from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
-from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.times import parse_time
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.inline_children import InlineChildPool, Place
+from coord.workers.testing.inline_children import InlineChildPool
+from coord.workers.testing.kit_calls import Driver
+from coord.workers.testing.kit_failures import Failures, JobFailure, error_about
 from coord.workers.testing.kit_flows import FlowInspector
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.testing.kit_reach import CLOSED
+from coord.workers.testing.kit_stores import KitStore
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
@@ -34,7 +38,9 @@ TTL_MS = 86_400_000  # time to live of the worker's session; long, so that it is
 EMPTY_TURNS = 3  # loop iterations without another ready task, after which all tasks are waiting
 TURNS = 1_000  # iterations without a request, if some task is always ready
 NAME = "kit"
+_STUCK = "nothing is left to be done now; time has to pass: see advance()"
 R = TypeVar("R")
+_is_answered = ContextVar("whether the world runs for this task", default=False)
 
 
 class StillRunning(AssertionError):
@@ -42,7 +48,7 @@ class StillRunning(AssertionError):
 
 
 class Stuck(TimeoutError):
-    """The awaited result needs time to pass, or will never come."""
+    """The awaited result needs time to pass, or will never come; failed jobs are named."""
 
 
 class KitWorld:
@@ -53,9 +59,10 @@ class KitWorld:
         app: App,
         start: str,
         patience_s: float,
-        place: Place | None = None,
+        driver: Driver | None = None,
         *,
         check_flows: bool = True,
+        is_eager: bool = False,
     ) -> None:
         """Create a world, in which nothing runs yet.
 
@@ -63,24 +70,33 @@ class KitWorld:
             app: the application whose jobs are run.
             start: the initial time in ISO 8601 format, in UTC unless it has an offset.
             patience_s: how many real seconds a coroutine may wait without a request to the store.
-            place: runs functions other than coroutines; None for threads.
+            driver: has the event loop, and runs functions other than coroutines; None for the
+                loop of the test, and threads.
             check_flows: whether to check that durable functions do the same at each replay.
+            is_eager: whether enqueuing runs what is ready.
         """
+        self.is_eager = is_eager
+        self.failures = Failures()
         self.app = app
         self.cluster = LocalCluster()
         for each in app.subscriptions:  # a test can cancel a job before any worker has started
             self.cluster.write(ops.txn((), subscribe_ops(app.places, each)))
         self.timer = HandTimer(parse_time(start))
-        self.client = _CountingClient(self.cluster)
-        self.store = JobStore(
+        self.client = _CountingClient(self.cluster, self._on_read, self._on_write)
+        self.store = KitStore(
             self.client, app.places, self.timer, seal=self._seal if app.codecs else None
         )
+        self.store.world = self
         self._inspector = FlowInspector()
         self.functions = KitFunctions(app, self.timer, self._inspector if check_flows else None)
         self.nested = 0
         """Number of jobs that wait for the world to continue on their behalf."""
         self._resting = 0
-        self._place = place
+        self._driver = driver
+        self._helped = asyncio.Event()
+        """Set when the test writes or lets time pass; a run would stir two waits for ever."""
+        self._run_over: asyncio.Future[None] | None = None
+        """Exists while `run` or `advance` is at work."""
         self._patience_s = patience_s
         self._worker: Worker | None = None
         self._working: asyncio.Task[None] | None = None
@@ -97,6 +113,7 @@ class KitWorld:
         if by_ms < 0:
             raise Misuse("time does not run backwards", ErrorCode.INVALID_OPTION)
         depth = self.nested
+        self._helped.set()
         async with self._at_work():
             await self._quiet(depth)
             end_unix_ms = self.timer.now_unix_ms() + by_ms
@@ -112,18 +129,50 @@ class KitWorld:
         Raises:
             Stuck: it waits for something else.
         """
-        waiting = asyncio.create_task(work)
+        is_for_job, others = self.nested > 0, asyncio.all_tasks() - {asyncio.current_task()}
+        context = copy_context()
+        context.run(_is_answered.set, True)
+        waiting = asyncio.create_task(work, context=context)
         try:
+            has_run = False
             await self._rest(until=waiting)
-            if not waiting.done():
-                await self.run()
+            while not waiting.done():
+                if self._run_over is not None and not is_for_job:
+                    either = (waiting, self._run_over)
+                    await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+                elif not has_run:
+                    await self.run()
+                    has_run = True
+                elif await self._is_helped(waiting, others):
+                    has_run = False
+                else:
+                    failures = await self.failures.obstacles(self.store.site, self.app.codecs)
+                    raise error_about(Stuck, _STUCK, failures)
                 await self._rest(until=waiting)
-            if not waiting.done():
-                raise Stuck("nothing is left to be done now; time has to pass: see advance()")
             return waiting.result()
         finally:
             waiting.cancel()
             await asyncio.wait((waiting,))
+
+    async def awaited(self, work: Coroutine[Any, Any, R]) -> R:
+        """Do what `answered` does for a coroutine of the test, unless that is done for it."""
+        if _is_answered.get() or current_job() is not None:
+            return await work
+        try:
+            return await self._hosted(self.answered(work))
+        except Misuse:
+            work.close()  # the kit is closed, so it has never begun
+            raise
+
+    async def run_if_eager(self) -> None:
+        """In eager mode, run everything that can run now, unless that is being done."""
+        if self.is_eager and self._run_over is None:
+            await self._hosted(self.run())
+
+    async def unnoticed(self) -> list[JobFailure]:
+        """Return the failed jobs that the test has neither looked at nor asked for."""
+        found = await self.failures.unnoticed(self.store.site, self.app.codecs)
+        return [each for each in found if each.id not in self.functions.failed_on_purpose]
 
     async def found(self, queue: str | None, state: State | None) -> list[JobStatus]:
         """Return jobs; see `Kit.jobs`."""
@@ -147,15 +196,47 @@ class KitWorld:
     @asynccontextmanager
     async def _at_work(self) -> AsyncIterator[None]:
         """Run a worker within a block; use the existing one if called on behalf of a job."""
-        if self._working is not None:
+        if self._working is not None and (self.nested or current_job() is not None):
             yield
             return
-        await self._start()
+        while self._run_over is not None:  # that of another task
+            await asyncio.wait((self._run_over,))
+        over = self._run_over = asyncio.get_running_loop().create_future()
         try:
-            yield
+            await self._start()
+            try:
+                yield
+            finally:
+                await self._end()
         finally:
-            await self._end()
+            self._run_over = None
+            over.set_result(None)
         self._inspector.raise_faults()
+
+    async def _hosted(self, work: Coroutine[Any, Any, R]) -> R:
+        return await (work if self._driver is None else self._driver.host(work))
+
+    async def _is_helped(self, waiting: asyncio.Task[Any], others: set[asyncio.Task[Any]]) -> bool:
+        """Tell whether another task of the test soon ends a wait, or changes something."""
+        if self._driver is not None or all(each.done() for each in others):
+            return False
+        self._helped.clear()
+        helped = asyncio.create_task(self._helped.wait())
+        try:
+            done, _ = await asyncio.wait(
+                (waiting, helped), timeout=self._patience_s, return_when=asyncio.FIRST_COMPLETED
+            )
+            return bool(done)
+        finally:
+            helped.cancel()
+
+    def _on_write(self) -> None:
+        if self._run_over is None:
+            self._helped.set()
+
+    def _on_read(self, reply: object) -> None:
+        if self._run_over is None:  # or it is not the test that reads
+            self.failures.note_read(reply)
 
     async def _seal(self, packed: bytes) -> bytes:
         return seal(self.app.codecs, packed)  # the kit waits for no thread
@@ -167,8 +248,10 @@ class KitWorld:
         settings = WorkerSettings(
             NAME, crew, self._queues, fair=True, ttl_ms=TTL_MS, places=self.app.places
         )
-        self._crew = InlineChildPool(crew, self.timer, self.functions, self._place)
+        place = self._driver.place if self._driver else None
+        self._crew = InlineChildPool(crew, self.timer, self.functions, place)
         self._worker = Worker(self.client, settings, self.timer, crew=self._crew, draw=lambda: 0.0)
+        self._worker.tally = self.failures
         self._working = asyncio.create_task(self._worker.run(), name="the kit's worker")
 
     async def _end(self) -> None:
@@ -250,8 +333,12 @@ class KitWorld:
 class _CountingClient(LocalClient):
     """A client that counts requests, to detect when nothing happens any more."""
 
-    def __init__(self, cluster: LocalCluster) -> None:
+    def __init__(
+        self, cluster: LocalCluster, on_read: Callable[[object], None], on_write: Callable[[], None]
+    ) -> None:
         super().__init__(cluster)
+        self._on_read = on_read
+        self._on_write = on_write
         self.asked = 0
         self.stirred = asyncio.Event()
         self.is_closed = False
@@ -259,11 +346,13 @@ class _CountingClient(LocalClient):
 
     def _write(self, op: WriteOp, kind: type[R]) -> R:
         self._count()
+        self._on_write()
         return super()._write(op, kind)
 
     def _read(self, op: ReadOp, kind: type[R]) -> R:
         self._count()
-        return super()._read(op, kind)
+        self._on_read(reply := super()._read(op, kind))
+        return reply
 
     def _count(self) -> None:
         if self.is_closed:

@@ -1,0 +1,79 @@
+"""The stores of a test kit: waiting runs what is ready, and in eager mode so does enqueuing."""
+
+import functools
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
+from contextlib import aclosing
+from typing import Any, Protocol, TypeVar
+
+from coord.workers.app.driven import DrivenStore, driven
+from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.waits import Told
+from coord.workers.testing.kit_failures import Failures
+
+T = TypeVar("T")
+Method = Callable[..., Coroutine[Any, Any, Any]]
+
+
+class World(Protocol):
+    """What the stores need of `KitWorld`."""
+
+    failures: Failures
+
+    async def awaited(self, work: Coroutine[Any, Any, T]) -> T:
+        """Return the result of `work`; if it waits, run everything that can run now."""
+
+    async def run_if_eager(self) -> None:
+        """Run everything that can run now, in eager mode."""
+
+
+def _eager(method: Method) -> Any:
+    @functools.wraps(method)
+    async def call(self: "KitStore", *args: Any, **kwargs: Any) -> Any:
+        answer = await method(self, *args, **kwargs)
+        await self.world.run_if_eager()
+        return answer
+
+    return call
+
+
+class KitStore(DrivenStore):
+    """See JobStore."""
+
+    world: World
+    enqueue = _eager(JobStore.enqueue)
+    enqueue_many = _eager(JobStore.enqueue_many)
+    signal = _eager(JobStore.signal)
+    signal_or_start = _eager(JobStore.signal_or_start)
+
+    async def awaited(self, work: Coroutine[Any, Any, T]) -> T:
+        """See DrivenStore."""
+        return await self.world.awaited(work)
+
+    async def wait(self, job_id: JobId | str) -> JobOutcome:
+        """See JobStore."""
+        ending = await self.awaited(super().wait(job_id))
+        self.world.failures.note_seen([JobId.parse(job_id)])
+        return ending
+
+    def endings(
+        self, job_ids: Iterable[JobId | str], *args: Any, **kwargs: Any
+    ) -> AsyncGenerator[list[Told], None]:
+        """See JobStore."""
+        ids = [*map(JobId.parse, job_ids)]
+        return self._noted(ids, driven(self, super().endings(ids, *args, **kwargs)))
+
+    async def _noted(
+        self, ids: list[JobId], batches: AsyncGenerator[list[Told], None]
+    ) -> AsyncGenerator[list[Told], None]:
+        async with aclosing(batches):
+            async for told in batches:
+                self.world.failures.note_seen(ids[number] for number, _ in told)
+                yield told
+
+
+def waiting_in_world(store: T, world: World) -> T:
+    """Let `wait` of a store of pipelines or gates run what is ready."""
+    wait: Method = store.wait  # type: ignore[attr-defined]
+    vars(store)["wait"] = lambda *args, **kwargs: world.awaited(wait(*args, **kwargs))
+    return store
