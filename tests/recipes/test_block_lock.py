@@ -100,6 +100,21 @@ def test_the_end_of_the_block_tells_that_it_was_taken_away(client: Client) -> No
         client.lock("slash/")
 
 
+def test_no_nested_block_enters_a_lock_that_is_lost(client: Client) -> None:
+    entered = []
+
+    def lose_and_enter_again() -> None:
+        with client.lock("lost", ttl=2) as outer:
+            client.revoke(client.get("lost/", prefix=True).kvs[0].lease)
+            wait_for(lambda: outer.is_lost, 60, lambda: "the loss was not noticed")
+            with client.lock("lost") as inner:
+                entered.append(inner)
+
+    with pytest.raises(SessionLost):
+        lose_and_enter_again()
+    assert entered == []
+
+
 def test_threads_can_still_share_the_hold_of_their_session(client: Client) -> None:
     apart, shared = blocking.Lock(client, "l"), blocking.Lock(client, "l", threads_share=True)
     with client.session() as session, apart.acquire(session) as hold, ThreadPoolExecutor() as pool:

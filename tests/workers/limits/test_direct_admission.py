@@ -186,6 +186,18 @@ async def test_a_steward_that_knows_no_ledger_finds_the_bucket_empty() -> None:
 
 
 @in_loop
+async def test_settling_keeps_the_tokens_that_the_steward_has_not_heard_of() -> None:
+    scene = await _with_silent_steward()
+    await scene.limits.set("a", Limit(rate=1, period_ms=3_600_000, burst=5))
+    await scene.learn("a")
+    assert [await scene.add("a") for _ in range(3)] == [READY] * 3
+    *_, heard, _ = (await scene.client.get(scene.places.ledger("a"), prefix=True)).kvs
+    left = Bucket(3 * 3_600_000, scene.in_ms(0))
+    await scene.client.txn(success=settling(scene.places, "a", heard.mod_revision, left, 2))
+    assert [await scene.add("a") for _ in range(3)] == [READY, READY, PARKED]
+
+
+@in_loop
 async def test_producers_heed_a_bucket_that_was_stored_without_a_ledger() -> None:
     scene = _Scene()
     await scene.limits.set("t.*", Limit(rate=1, burst=5))

@@ -61,6 +61,11 @@ def total(sizes: list[int], extra: int | None = 0) -> int:
 
 
 @app.job
+def subtract(whole: int, part: int) -> int:
+    return whole - part
+
+
+@app.job
 def publish() -> list[str]:
     return sorted(files)
 
@@ -304,6 +309,18 @@ def test_a_retry_can_use_a_corrected_definition(kit: Kit) -> None:
     stages = first, making("load", "ab", "c"), REPORT, making("new", "n")
     retry(kit, made, definition=Pipeline("night", stages))
     assert (results(kit, made, "report"), effects.count("x"), effects.count("n")) == ([3], 1, 1)
+
+
+def test_a_stage_whose_inputs_were_swapped_runs_again(kit: Kit) -> None:
+    def stages(**inputs: Any) -> tuple[Stage, ...]:
+        margin = Stage("margin", (template(subtract),), inputs=inputs)
+        last = making("last", "mail", after=("margin",))
+        return making("sales", "12345"), making("costs", "12"), margin, last
+
+    made = night(kit, *stages(whole="costs", part="sales"), fails="mail")
+    assert results(kit, made, "margin") == [-3]
+    retry(kit, made, definition=Pipeline("night", stages(whole="sales", part="costs")))
+    assert (results(kit, made, "margin"), effects.count("12345")) == ([3], 1)
 
 
 def test_a_stage_takes_named_results(kit: Kit) -> None:
