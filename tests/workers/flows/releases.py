@@ -28,7 +28,8 @@ class Releases:
         self.effects: list[Any] = []
         self.handle: Any = None
         self.options: dict[str, Any] = {}
-        self._paths = (folder / f"shop{number}.py" for number in itertools.count(1))
+        # Lines are known by the name of their file, which real releases keep.
+        self._paths = (folder / str(number) / "shop.py" for number in itertools.count(1))
 
     def deploy(self, body: str, before: str = "", **options: Any) -> None:
         """Start the job with this body, or replay it; `before` is other code of the module."""
@@ -36,6 +37,7 @@ class Releases:
         head = "async def order(flow: AsyncFlow):" if is_async else "def order(flow: Flow):"
         lines = textwrap.indent(textwrap.dedent(body).strip(), "    ")
         path = next(self._paths)
+        path.parent.mkdir()
         path.write_text(f"{PRELUDE}{textwrap.dedent(before)}\n{head}\n{lines}\n")
         spec: Any = importlib.util.spec_from_file_location(MODULE, path)
         module = sys.modules[MODULE] = importlib.util.module_from_spec(spec)

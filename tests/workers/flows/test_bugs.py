@@ -26,7 +26,7 @@ PAID = "flow.step(did, 'charged'); flow.undo(did, 'refunded')\n"
 def test_a_bug_waits_for_the_fixed_release(releases: Releases, bug: str, kind: str) -> None:
     releases.deploy(PAID + bug, max_attempts=1, suspend_for=[OSError])
     releases.kit.advance(seconds=5)
-    assert releases.suspension.startswith(f"{kind} at shop1.py:9")
+    assert releases.suspension.startswith(f"{kind} at shop.py:9")
     releases.deploy(PAID + "flow.step(count)")
     assert (releases.state, releases.effects) == (State.DONE, ["charged", 1])
 

@@ -78,7 +78,7 @@ def test_a_loop_in_another_order_pays_nobody_twice(releases: Releases) -> None:
                 flow.step(did, who)
                 if number == 1: flow.wait('go')
         """)
-    assert "did at shop2.py:9 has other arguments than the recorded did" in releases.suspension
+    assert "did at shop.py:9 has other arguments than the recorded did" in releases.suspension
     assert f"coord job resolve {releases.handle.id} new" in releases.suspension
     releases.resolve("new")
     releases.go()

@@ -70,7 +70,7 @@ def test_a_variable_that_a_replay_would_lose_is_refused(releases: Releases, addi
     releases.deploy(
         f"all = []\nfor x in flow.loop('ab'): flow.step(did, x); {adding}", max_attempts=1
     )
-    assert "shop1.py:9 leaves in `all`" in releases.handle.wait().cause
+    assert "shop.py:9 leaves in `all`" in releases.handle.wait().cause
     assert releases.effects == []
 
 
@@ -97,7 +97,7 @@ def test_a_variable_from_an_earlier_round_is_refused(releases: Releases, round_:
     releases.deploy(
         f"last = ''\nfor x in flow.loop('ab'):\n  {round_}\nreturn last", max_attempts=1
     )
-    assert "shop1.py:10 leaves in `last`" in releases.handle.wait().cause
+    assert "shop.py:10 leaves in `last`" in releases.handle.wait().cause
 
 
 def test_the_variables_of_the_last_round_outlive_the_loop(releases: Releases) -> None:
@@ -125,7 +125,7 @@ def test_save_as_a_status_is_refused_before_it_repeats_a_step(releases: Releases
     body = "flow.saved('new'); flow.step(did, 'charged'); flow.save('paid'); flow.wait('go')"
     releases.deploy(body, max_attempts=1)
     releases.go()
-    assert "did#1 at shop1.py:8 would run again" in releases.suspension
+    assert "did#1 at shop.py:8 would run again" in releases.suspension
     assert releases.effects == ["charged"]
 
 

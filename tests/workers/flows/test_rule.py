@@ -91,3 +91,16 @@ def test_a_result_that_cannot_be_kept_neither_undoes_nor_repeats(releases: Relea
     releases.kit.advance(days=2)
     releases.app.flows.answer(releases.handle.id, "book", "seat 4")
     assert (releases.handle.result(), releases.effects) == ("seat 4", ["book"])
+
+
+@pytest.mark.parametrize(("choice", "effects"), [("same", []), ("new", ["charge 6"])])
+def test_a_decision_does_not_apply_to_a_later_release(
+    releases: Releases, choice: str, effects: list[str]
+) -> None:
+    for cents in (5, 6):
+        releases.deploy(f"flow.step(charge, {cents}){WAIT}", STEPS)
+    releases.resolve(choice)
+    assert not releases.suspension
+    releases.deploy(f"flow.step(charge, 7){WAIT}", STEPS)
+    assert "has other arguments" in releases.suspension
+    assert releases.effects == ["charge 5", *effects]

@@ -183,7 +183,7 @@ def test_the_result_of_a_child_keeps_its_class(
 def test_a_result_of_a_child_that_fits_two_classes_suspends(releases: Releases, kind: str) -> None:
     body = "return charge.enqueue().result()"
     releases.deploy(body, CHILD.format(kind, "Late(1, 2)") + "class Later(Late): pass")
-    assert "the class of the result of charge is unknown at shop1.py:15" in releases.suspension
+    assert "the class of the result of charge is unknown at shop.py:15" in releases.suspension
     releases.deploy(body, CHILD.format("Any", "None"))
     assert releases.handle.result() == {"id": 1, "days": 2}
 
@@ -289,7 +289,7 @@ def test_a_replay_that_would_miss_such_a_change_suspends(
     answer = "def answer(chat): chat.append(did('hi'))"
     releases.deploy(body, answer)
     releases.go()
-    assert "answer at shop1.py:8 would not change its arguments again" in releases.suspension
+    assert "answer at shop.py:8 would not change its arguments again" in releases.suspension
     if way_out == "resolve":
         releases.resolve("same")
     else:
@@ -306,7 +306,7 @@ def test_an_undo_whose_arguments_have_changed_suspends(
 ) -> None:
     body = "cart = ['a']; flow.{}; cart.pop(); refuse()"
     releases.deploy(body.format("undo(did, cart)"))
-    assert "@undo.did#1 at shop1.py:8 were changed after it was planned" in releases.suspension
+    assert "@undo.did#1 at shop.py:8 were changed after it was planned" in releases.suspension
     releases.deploy(body.format(fixed))
     assert releases.effects == [undone]
 
