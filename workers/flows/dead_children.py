@@ -6,12 +6,15 @@ acted on is left alone, because its later records rest on it.
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.paging import Pages, read_keys
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import Pages
 from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
+from coord.workers.jobs.business_keys import replaying
 from coord.workers.jobs.durable import RECORDS, FlowKeys
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move, replay
+from coord.workers.jobs.transitions import Move
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_CHILDREN = 256
@@ -39,12 +42,15 @@ async def retry_children(term: Tenure, parent: JobId) -> None:
         key, at = endings.get(child.encode()), places.queue(child.queue)
         if key is not None and not records[key].is_fatal and records[key].order <= seen:
             continue
-        kv, limit = await read_keys(client, [at.dead + child.item.encode(), at.limit])
+        kv = only(await client.get(at.dead + child.item.encode()))
         if kv is None or (job := decode_job(kv.value)) is None:
             continue  # it was deleted; the parent fails again, and names it
+        try:
+            move = await replaying(client, places, child, kv, job)
+        except NotReplayable:
+            continue  # another job has its business key; likewise
         if job.is_durable:
             await retry_children(term, child)
-        move = replay(places, child, kv, job, queue_limited=limit is not None)
         forgetting = () if key is None else (ops.delete(key),)
         guards = (*move.compare, keys.unchanged_since(revision))
         await make_moves(term, [Move(guards, (*move.ops, *forgetting))])

@@ -2,16 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 
-from msgspec.structs import replace
-
 from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.flows.errors import NotMendable
 from coord.workers.flows.records import Kind, Record
-from coord.workers.jobs import transitions
+from coord.workers.jobs.business_keys import replaying
 from coord.workers.jobs.durable import REDO_BYTES_MAX, FlowKeys
-from coord.workers.jobs.enqueue import has_key
 from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.site import Site
@@ -38,6 +35,7 @@ async def reopen(site: Site, found: JobStatus) -> Move:
 
     Raises:
         NotMendable: it cannot run again; the message says why.
+        NotReplayable: another job has its unique key now.
     """
     places, job_id = site.places, found.id
     kv = only(await site.client.get(FlowKeys(places, job_id).history))
@@ -46,16 +44,6 @@ async def reopen(site: Site, found: JobStatus) -> Move:
         raise NotMendable(f"job {job_id} is no longer kept, or its arguments were over {most}")
     if job.is_staged:
         raise NotMendable(f"job {job_id} belongs to a pipeline, which has used its result")
-    key = Move((), ())
-    if job.unique:
-        unique = places.unique(job.unique)
-        taken = only(await site.client.get(unique, prefix=True, limit=1))
-        if taken is None:
-            job = replace(job, unique_until_unix_ms=0)
-            key = Move((ops.missing(unique, prefix=True),), (ops.put(unique + job_id.encode()),))
-        elif (holder := has_key(unique, taken)) != job_id:
-            raise NotMendable(f"the unique key of job {job_id} is now taken by job {holder}")
-    limit = await site.client.get(places.queue(job_id.queue).limit)
-    move = transitions.replay(places, job_id, kv, job, queue_limited=bool(limit.kvs))
+    move = await replaying(site.client, places, job_id, kv, job)
     is_as_read = ops.modified(found.kv.key, "==", found.kv.mod_revision)
-    return Move((*move.compare, *key.compare, is_as_read), (*move.ops, *key.ops))
+    return Move((*move.compare, is_as_read), move.ops)

@@ -50,6 +50,7 @@ from coord.workers.jobs.durable import (
     mark_of,
     signal_name,
 )
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JOURNAL_FORMAT, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
@@ -429,7 +430,10 @@ class FlowStore:
         site, found = self._jobs.site, view.found
         move = Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
         # Also without `what`: a job that cannot continue must be refused before any change.
-        resumed = await (reopen if found.job is None else resuming)(site, found)
+        try:
+            resumed = await (reopen if found.job is None else resuming)(site, found)
+        except NotReplayable as error:
+            raise NotMendable(error.args[0]) from None
         if what:
             move = resumed
             changes = [*changes, FlowKeys(self._places, found.id).noting(act(site, what, by))]

@@ -60,7 +60,7 @@ async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Mo
     asking = FlowKeys(site.places, found.id).asking_to_undo(act(site, reason, by))
     if found.state is State.HELD:  # its key changes now and then, so only the claim is compared
         return Move((ops.created(found.kv.key, "==", found.kv.create_revision),), (asking,))
-    move = await resuming(site, found)
+    move = await resuming(site, found, with_key=False)  # it does no new work
     return Move(move.compare, (*move.ops, asking))
 
 

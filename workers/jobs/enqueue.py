@@ -33,6 +33,7 @@ from coord.protocol.requests import (
 )
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.business_keys import has_key
 from coord.workers.jobs.cancellation import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import (
@@ -43,7 +44,7 @@ from coord.workers.jobs.debounce import (
     join,
     may_cost_more,
 )
-from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.durable import DEAD, FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
 from coord.workers.jobs.filling import CallMarks
 from coord.workers.jobs.isolation import explain_denial
@@ -228,11 +229,6 @@ def made_id(new: NewJob, put: TxnOpReply) -> JobId:
         return new.origin.id
     assert isinstance(put, PutReply), put
     return JobId(new.queue, put.key.rpartition(b"/")[2].decode())
-
-
-def has_key(unique: bytes, kv: KeyValue) -> JobId:
-    """Return the id of the job that has a unique key, from the entry `kv` under its prefix."""
-    return JobId.parse(kv.key.removeprefix(unique).decode())
 
 
 async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None:
@@ -655,6 +651,8 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
             )
         move = await resuming(site, found)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
+        if is_suspended:  # like a dead function, it forgets the failure at which it has stopped
+            noted.append(ops.put(keys.prefix + DEAD.encode()))
         if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
             return
     raise Contended

@@ -24,7 +24,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.business_keys import find_by_key
+from coord.workers.jobs.business_keys import find_by_key, has_key
 from coord.workers.jobs.cancellation import take
 from coord.workers.jobs.durable import (
     FlowKeys,
@@ -35,7 +35,7 @@ from coord.workers.jobs.durable import (
     job_under,
     signal_name,
 )
-from coord.workers.jobs.enqueue import enqueuing, has_key, limited
+from coord.workers.jobs.enqueue import enqueuing, limited
 from coord.workers.jobs.errors import SignalRefused, UnknownJob
 from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank

@@ -4,6 +4,7 @@ from coord.client import ops
 from coord.process.user import this_person
 from coord.recipes.errors import Contended
 from coord.workers.jobs import transitions
+from coord.workers.jobs.business_keys import replaying
 from coord.workers.jobs.durable import FlowKeys, UserAction
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find_surely
@@ -23,10 +24,16 @@ def act(site: Site, what: str, by: str) -> UserAction:
     return UserAction(what, author(site, by), site.timer.now_unix_ms())
 
 
-async def resuming(site: Site, found: JobStatus) -> Move:
-    """Return the step that puts a sleeping or dead job into its queue; any other stays as it is."""
+async def resuming(site: Site, found: JobStatus, *, with_key: bool = True) -> Move:
+    """Return the step that puts a sleeping or dead job into its queue; any other stays as it is.
+
+    Raises:
+        NotReplayable: it is a dead durable function that needs its unique key, which is taken.
+    """
     if found.job is None or found.state not in (State.LATER, State.DEAD):
         return Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
+    if found.state is State.DEAD and with_key:
+        return await replaying(site.client, site.places, found.id, found.kv, found.job)
     limit = await site.client.get(site.places.queue(found.id.queue).limit)
     step = transitions.wake if found.state is State.LATER else transitions.replay
     return step(site.places, found.id, found.kv, found.job, queue_limited=bool(limit.kvs))

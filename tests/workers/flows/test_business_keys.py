@@ -215,3 +215,61 @@ def test_functions_with_one_order_key_take_turns_across_all_waits(shop: Shop, ki
     second.cancel()
     kit.advance(minutes=5)
     assert shop.effects == [each.id for each in (first, second, third) for _ in range(2)]
+
+
+class Orders:
+    """A function that charges, and then dies while the warehouse is down."""
+
+    def __init__(self, **unique: Any) -> None:
+        self.app, self.is_up = App(), False
+        self.did: list[str] = []
+
+        def reserve() -> None:
+            if not self.is_up:
+                raise NoRetry("the warehouse refuses")
+
+        @self.app.job(unique=Unique(key="{order}", policy="keep", **unique))
+        def fulfil(flow: Flow, order: int) -> None:
+            flow.step(self.did.append, "charged")
+            flow.step(reserve)
+            flow.wait("packed")
+
+        self.job: Any = fulfil
+
+
+@pytest.mark.parametrize("how", ["retry", "answer", "redo"])
+@pytest.mark.parametrize(("window", "hours"), [(0, 0), (3_600, 0), (3_600, 2)])
+def test_a_function_that_runs_again_has_its_key_until_it_ends(
+    how: str, window: int, hours: int
+) -> None:
+    orders = Orders(window=window)
+    with Kit(orders.app, check_flows=False) as kit:
+        first = orders.job.enqueue(7)
+        kit.advance(hours=hours)
+        orders.is_up = True
+        if how == "retry":
+            orders.app.jobs.replay(first.id)
+        elif how == "answer":
+            orders.app.flows.answer(first.id, "reserve", None)
+        else:
+            orders.app.flows.redo(first.id, "reserve")
+        assert orders.job.enqueue(7).id == first.id
+        first.signal("packed")
+        kit.advance(hours=2)
+        assert (first.status().state, orders.did) == (State.DONE, ["charged"])
+        assert orders.job.enqueue(7).id != first.id
+
+
+def test_a_retry_is_refused_while_another_function_has_the_key() -> None:
+    orders = Orders()
+    with Kit(orders.app, check_flows=False) as kit:
+        first = orders.job.enqueue(7)
+        kit.run()
+        orders.is_up = True
+        second = orders.job.enqueue(7)
+        with pytest.raises(Refused, match=f"taken by job {second.id}"):
+            orders.app.jobs.replay(first.id)
+        assert first.status().state is State.DEAD
+        orders.app.jobs.replay(first.id, undo=True)
+        assert first.wait().state is State.CANCELLED
+        assert orders.job.find(order=7).id == second.id
