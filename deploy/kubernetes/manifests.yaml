@@ -10,8 +10,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -41,8 +41,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -64,8 +64,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -87,8 +87,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -112,8 +112,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -133,8 +133,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   replicas: 1  # it keeps the sessions of people in memory
   selector:
@@ -161,7 +161,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: console
-          image: "coord:0.5.0"
+          image: "coord:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -205,8 +205,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
 spec:
   selector:
     matchLabels:
@@ -232,7 +232,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: steward
-          image: "coord:0.5.0"
+          image: "coord:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -284,8 +284,8 @@ metadata:
     app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: coord
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: coord-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: coord-0.6.0
   annotations:
     coord/pod-checksum: "8478092b4bce16c8409ccb9412ea9bc0298e31749aa2e6bb9e7627f010da19a7"
 spec:
@@ -337,7 +337,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: member
-          image: "coord:0.5.0"
+          image: "coord:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "0f15a269"
-PREVIOUS = ROOT / "tests/golden/releases/0.4.0"
+PREVIOUS_COMMIT = "d7b390f9"
+PREVIOUS = ROOT / "tests/golden/releases/0.5.0"
 PATIENCE_S = 200
 
 
@@ -57,9 +57,9 @@ class ShopSite:
         finally:
             stop(process)
 
-    def worker(self, code: Path, name: str):
-        words = ("worker", "start", "-A", "shop", "-Q", "default,batch,mail", "-c", "1", "-n", name)
-        return self.running(code, *words, "--ttl", "60", user="worker")
+    def worker(self, code: Path, name: str, *options: str):
+        words = ("worker", "start", "-A", "shop", "-Q", "default,batch,mail,load", "-c", "1")
+        return self.running(code, *words, "-n", name, "--ttl", "60", *options, user="worker")
 
     def effects(self) -> list[str]:
         return sorted((self.folder / "effects").read_text().splitlines())
@@ -78,6 +78,7 @@ class ShopSite:
 
     def _environment(self, code: Path, user: str) -> dict[str, str]:
         environment = os.environ | {"PYTHONPATH": str(code), "COORD_ENDPOINTS": self.endpoints}
+        environment["PYTHONDONTWRITEBYTECODE"] = ""  # or each process compiles the release anew
         if (password := self.folder / "users" / user).exists():
             environment |= {"COORD_USER": user, "COORD_PASSWORD": password.read_text()}
         return environment
