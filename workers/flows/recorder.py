@@ -9,20 +9,20 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import structlog
 from attrs import Factory, define
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.client.retrying import until_answered
+from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages, read_keys, read_page
-from coord.recipes.parts.waits import pause_before_retry
 from coord.workers.errors import DuplicateJob, UnknownJob
 from coord.workers.flows.messages import (
     APPEND_BYTES_MAX,
@@ -70,9 +70,7 @@ ANSWER_BYTES_MAX = 16 * 1024 * 1024
 JOBS_AT_ONCE = 125  # per read
 CAUSE_CHARS_MAX = 2_000
 CHILD_TTL_MS = 60_000  # for the ending of a child that keeps none, because its end must be seen
-RETRY_S = 0.2
 LOST = "its claim was lost"
-T = TypeVar("T")
 
 log = structlog.get_logger("workers")
 
@@ -354,7 +352,8 @@ class Recorder:
         ]
         steps = [*nested, *self._noting_runs(batch)]
         try:
-            replies = (await _retried(partial(self._client.txn, success=steps))).replies
+            sending = partial(self._client.txn, success=steps)
+            replies = (await until_answered(sending, _log_outage)).replies
         except CoordError as error:
             self._refused(conducts, error)
         else:
@@ -424,7 +423,7 @@ class Recorder:
                 assert isinstance(request, CancelChildren)
                 work = partial(self._cancel_children, keys, request)
         try:
-            answer = await _retried(work)
+            answer = await until_answered(work, _log_outage)
         except CoordError as error:
             answer = Answer(0, refusal=f"the store refused a request: {error}")
         self._answer(held, run, replace(answer, number=question.number))
@@ -556,14 +555,8 @@ class Recorder:
         return Answer(0, tuple(stopping))
 
 
-async def _retried(request: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of a request, retrying until the cluster answers or the session ends."""
-    while True:
-        try:
-            return await request()
-        except (Unavailable, MaybeDone) as error:
-            log.warning("cluster unavailable", error=str(error))
-            await pause_before_retry(error, RETRY_S)
+def _log_outage(error: CoordError) -> None:
+    log.warning("cluster unavailable", error=str(error))
 
 
 def _fence(held: Held) -> Compare:

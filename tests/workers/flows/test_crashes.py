@@ -32,7 +32,7 @@ PATIENCE_S = 60
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    for pause in ("worker.child_pool.RESTART_S", "worker.worker.RETRY_S", "flows.recorder.RETRY_S"):
+    for pause in ("worker.child_pool.RESTART_S", "worker.worker.RETRY_S"):
         monkeypatch.setattr(f"coord.workers.{pause}", 0.001)
 
 
