@@ -11,15 +11,16 @@ from collections.abc import Callable
 
 import structlog
 
+from coord.client.retrying import keep_running, pause_before_retry
 from coord.client.tasks import join
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.errors import session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.workers.jobs.queue_patterns import is_pattern, prefix_of, queue_of_key, queues_with
+from coord.workers.worker.outage_log import warn
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs, Take
 
-RETRY_S = 0.2
 _WANTED = b"wanted"
 
 log = structlog.get_logger("workers")
@@ -71,7 +72,7 @@ class Announcements:
             for left in list(self.left.values()):
                 await left.quiet()
 
-    def stall(self, queue: str) -> None:
+    def _stall(self, queue: str) -> None:
         """Note that the steward admits no jobs of a queue until it hears of a worker with room."""
         self._stalled[queue] = None
         self._on_news()
@@ -91,17 +92,15 @@ class Announcements:
                 await self._client.put(self._places.queue(queue).room, lease=self._session.lease)
         except (Unavailable, MaybeDone) as error:
             log.warning("cannot ask for jobs", worker=self._settings.name, error=str(error))
-            await asyncio.sleep(RETRY_S)
-            self.stall(queue)
+            await pause_before_retry(error)
+            self._stall(queue)
 
     async def _follow(self, entry: str) -> None:
-        while True:
-            try:
-                with UntilCompacted():
-                    await self._read_and_watch(entry)
-            except (Unavailable, MaybeDone) as error:
-                log.warning("cannot watch a queue", worker=self._settings.name, error=str(error))
-                await asyncio.sleep(RETRY_S)
+        async def follow() -> None:
+            with UntilCompacted():
+                await self._read_and_watch(entry)
+
+        await keep_running(follow, warn("cannot watch a queue", worker=self._settings.name))
 
     async def _read_and_watch(self, entry: str) -> None:
         client, prefix = self._client, prefix_of(self._places, entry)
@@ -118,7 +117,7 @@ class Announcements:
             for queue in await queues_with(client, self._places, (entry,), (_WANTED,)):
                 self._on_left(queue, 0)
                 if (await client.get(self._places.queue(queue).stalled)).kvs:
-                    self.stall(queue)
+                    self._stall(queue)
             self.unread.pop(entry, None)
             self._on_news()
             while True:
@@ -126,7 +125,7 @@ class Announcements:
                     if (found := queue_of_key(self._places, kv.key, (_WANTED,))) is None:
                         continue
                     if kv.key == self._places.queue(found).stalled:
-                        self.stall(found)
+                        self._stall(found)
                     else:
                         self._on_left(found, kv.mod_revision)
 

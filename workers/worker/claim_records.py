@@ -12,6 +12,7 @@ from attrs import Factory, define
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.client.retrying import pause_before_retry
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.protocol.requests import Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
@@ -24,7 +25,6 @@ SCAN_S = 1.0  # interval of the search for new checkpoints and unrecorded starts
 REWRITE_BYTES_PER_S = 100_000  # of one job; a checkpoint writes its arguments again
 RECORDS_MAX = 128  # per transaction
 RECORDS_BYTES_MAX = 256 * 1024
-RETRY_S = 0.2
 
 log = structlog.get_logger("workers")
 
@@ -122,7 +122,7 @@ class ClaimRecords:
                 record.is_in_doubt |= isinstance(error, MaybeDone)
             if error.code is ErrorCode.NO_SPACE:
                 self._let_verdicts_pass(batch)
-            await asyncio.sleep(RETRY_S)
+            await pause_before_retry(error)
             return
         results = []
         for (held, record), answer in zip(batch.items(), reply.replies, strict=True):

@@ -13,12 +13,13 @@ from typing import Protocol
 import structlog
 from attrs import frozen
 
+from coord.client.retrying import RETRY_S, pause_before_retry
 from coord.client.waiting_claim import Notice, open_claim
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.limits import CLAIM_SOURCES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Txn, TxnReply
-from coord.protocol.waiting_claims import Demand, Sources, claiming, taken_by
+from coord.protocol.waiting_claims import Demand, Sources, taken_by
 from coord.recipes.errors import session_ends
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
@@ -27,13 +28,11 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queue_patterns import best_match, is_pattern, queues_with
 from coord.workers.worker.announcements import Announcements
 from coord.workers.worker.held_job import Claim, claim_of
-from coord.workers.worker.previous_release import POLL_S, Turns, find_ready
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
 CLAIM_MAX = 512
 LINGER_S = 0.01  # how long the claim after instant jobs waits to leave with their verdicts
-RETRY_S = 0.2
 SETTLE_S = 1.0  # how long a stopping worker waits to learn what its last claim has taken
 RECENT_MAX = 64  # queues of patterns that the registry names
 
@@ -118,7 +117,6 @@ class JobClaimer:
         """The queues in which the last claim has left jobs; None until a claim has looked."""
         self._recent: dict[str, None] = {}
         self._most = CLAIM_MAX
-        self._turns = Turns(settings.places)
         self._is_open = self._is_scheduled = False
         self._is_reading = False
         """Whether `run` waits for an answer, so that there may be a demand."""
@@ -129,7 +127,7 @@ class JobClaimer:
         self._announcements = Announcements(
             client, session, settings, self._left_jobs, self._taken, self.update_soon
         )
-        self._announcing: list[asyncio.Task[None]] = []
+        self._announcing: asyncio.Task[None] | None = None
 
     @property
     def queues(self) -> tuple[str, ...]:
@@ -149,7 +147,7 @@ class JobClaimer:
         """Start to claim; `run` must be running."""
         self._is_open = True
         if self._ranks:
-            self._announcing = [group.create_task(self._announcements.run())]
+            self._announcing = group.create_task(self._announcements.run())
 
     def update_soon(self) -> None:
         """Tell the member at the end of this loop iteration how much room there is."""
@@ -187,7 +185,7 @@ class JobClaimer:
                 except (Unavailable, MaybeDone) as error:
                     log.warning("cannot claim", worker=self._settings.name, error=str(error))
                     is_in_doubt |= isinstance(error, MaybeDone)
-                    await asyncio.sleep(RETRY_S)
+                    await pause_before_retry(error)
                 except Refused as error:
                     if error.code is not ErrorCode.REPLY_TOO_LARGE or self._most == 1:
                         raise
@@ -199,13 +197,12 @@ class JobClaimer:
     async def stop(self) -> None:
         """Stop claiming; jobs that were just claimed are passed on, if the cluster answers soon."""
         self._is_open = False
-        for task in self._announcing:
-            task.cancel()
         if self._announcing:
+            self._announcing.cancel()
             self._settled = asyncio.get_running_loop().create_future()
             self._update()
             await asyncio.wait((self._settled,), timeout=SETTLE_S)
-            await asyncio.wait(self._announcing)
+            await asyncio.wait((self._announcing,))
         if not self.is_settled:  # a job claimed at the last moment returns when the session ends
             why = f"no answer for {SETTLE_S:g} s"
             log.warning("cluster unavailable", worker=self._settings.name, error=why)
@@ -289,7 +286,7 @@ class JobClaimer:
         elif answer is Notice.WAITING:
             self._on_drained()
         elif self._is_open:
-            await self._claim_by_polling()
+            raise Unavailable("the member is too old for this worker; upgrade the members first")
 
     def _receive(self, reply: TxnReply) -> bool:
         """Pass on the jobs of an answer; return False if it has met only jobs it cannot claim."""
@@ -329,15 +326,6 @@ class JobClaimer:
     def _queue_of(self, kv: KeyValue) -> str:
         start = len(self._sources.root)
         return kv.key[start : kv.key.index(b"/", start)].decode(errors="replace")
-
-    async def _claim_by_polling(self) -> None:
-        """Do what a member of 0.4.0 cannot: find a queue that has jobs."""
-        ready = await find_ready(self._client, self._settings)
-        if self._is_open and (share := self._turns.choose(ready, self._demand(), self._rank)):
-            self._claim.write(claiming(self._sources, self._target, self._session.lease, [share]))
-        else:
-            self._on_drained()
-            await asyncio.sleep(POLL_S)
 
     async def _look_up(self) -> None:
         """Find the jobs of a claim whose answer was lost."""

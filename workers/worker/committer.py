@@ -18,6 +18,7 @@ import msgspec
 import structlog
 from attrs import define, evolve
 
+from coord.client.retrying import RETRY_S
 from coord.client.tasks import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
@@ -70,7 +71,6 @@ IN_FLIGHT_MAX = 2
 FULL_IN_FLIGHT_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
 SETTLEMENTS_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 512 * 1024
-RETRY_S = 0.2
 
 log = structlog.get_logger("workers")
 

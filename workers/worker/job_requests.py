@@ -6,7 +6,8 @@ from typing import Self
 
 import structlog
 
-from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.client.retrying import until_answered
+from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
@@ -17,7 +18,6 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.logs import LogPiece, encode_piece
 from coord.workers.worker.held_job import HeldJob
 
-RETRY_S = 0.2
 ASK_S = 0.2  # interval of requests for one log
 FROM_START = -1
 
@@ -45,11 +45,7 @@ class Requests:
 
     async def _changes(self) -> tuple[Event, ...]:
         """Wait for new and ended requests; continues after outages of the cluster."""
-        while True:
-            try:
-                return await self.requests.change()
-            except (Unavailable, MaybeDone):
-                await asyncio.sleep(RETRY_S)
+        return await until_answered(self.requests.change)
 
 
 class CancelRequests(Requests):

@@ -11,10 +11,8 @@ import asyncio
 import math
 from collections.abc import Callable, Collection
 
-import structlog
-
+from coord.client.retrying import until_answered
 from coord.client.tasks import first_of
-from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
 from coord.recipes.parts.paging import read_keys
 from coord.workers.interfaces import JobClient
@@ -31,9 +29,8 @@ from coord.workers.pipelines.stops import (
     stop_reads,
 )
 from coord.workers.worker.held_job import End, HeldJob, Verdict
-from coord.workers.worker.job_requests import RETRY_S, Requests
-
-log = structlog.get_logger("workers")
+from coord.workers.worker.job_requests import Requests
+from coord.workers.worker.outage_log import warn
 
 
 class PipelineStops(Requests):
@@ -111,12 +108,7 @@ class PipelineStops(Requests):
         while True:
             await self._wakeup.wait()
             self._wakeup.clear()
-            try:
-                await self._check()
-            except (Unavailable, MaybeDone) as error:
-                log.warning("cannot read whether pipelines stop", error=str(error))
-                await asyncio.sleep(RETRY_S)
-                self._wakeup.set()
+            await until_answered(self._check, warn("cannot read whether pipelines stop"))
 
     async def _check(self) -> None:
         waiting = self._unchecked

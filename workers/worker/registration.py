@@ -7,6 +7,7 @@ import msgspec
 import structlog
 
 from coord.client import ops
+from coord.client.retrying import keep_running, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
@@ -21,10 +22,10 @@ from coord.workers.jobs.holds import hold_text
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.losses import mark_recording, prune_tombstones, tombstone
 from coord.workers.jobs.stored_fields import NEWEST_LEVEL
+from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
-RETRY_S = 0.2
 
 log = structlog.get_logger("workers")
 
@@ -41,6 +42,7 @@ class Registration:
         obey: Callable[[WorkerCommand], None],
         known: Callable[[], KnownFunctions] = KnownFunctions,
         application: str = "",
+        format_level: int = NEWEST_LEVEL,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -52,7 +54,9 @@ class Registration:
             obey: called with each order.
             known: returns the job functions that the worker knows.
             application: the name under which they stay published after its end; "" for none.
+            format_level: the highest format level that it announces.
         """
+        self._format_level = format_level
         self._client = client
         self._session = session
         self._current_entry = look
@@ -108,7 +112,7 @@ class Registration:
             ours = msgspec.json.encode(self._current_entry())
             put = ops.put(self._key, ours, lease=self._session.lease)
             functions_key, update = self._functions_update()
-            features = announcing(self._places, self._name, self._session.lease)
+            features = announcing(self._places, self._name, self._session.lease, self._format_level)
             features.append(tombstone(self._places, self._name, self._session.lease))
             ours_already = ops.leased(self._key, "==", self._session.lease)
             holds = ops.get(self._places.holds, prefix=True, limit=1)
@@ -154,13 +158,9 @@ class Registration:
         Raises:
             SessionLost: it is gone.
         """
-        while True:
-            try:
-                await until_gone(self._client, self._key, *self._entered)
-            except (Unavailable, MaybeDone):
-                await asyncio.sleep(RETRY_S)  # `follow_commands` logs the same outage
-            else:
-                raise SessionLost
+        # `follow_commands` logs an outage.
+        await until_answered(lambda: until_gone(self._client, self._key, *self._entered))
+        raise SessionLost
 
     async def run(self) -> None:
         """Update the entry when it has changed, until cancelled.
@@ -198,12 +198,7 @@ class Registration:
 
     async def follow_commands(self) -> None:
         """Carry out each order given since `enter`, until cancelled."""
-        while True:
-            try:
-                await self._obey_orders()
-            except (Unavailable, MaybeDone) as error:
-                log.warning("cannot follow orders", worker=self._name, error=str(error))
-                await asyncio.sleep(RETRY_S)
+        await keep_running(self._obey_orders, warn("cannot follow orders", worker=self._name))
 
     async def _obey_orders(self) -> None:
         """Carry out orders as they arrive; return if the watch was overtaken by compaction."""

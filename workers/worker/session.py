@@ -19,8 +19,9 @@ from itertools import groupby
 
 import structlog
 
+from coord.client.retrying import until_answered
 from coord.client.tasks import join
-from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import TxnOp
@@ -80,6 +81,7 @@ from coord.workers.worker.isolation import spared
 from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
 from coord.workers.worker.kept_slots import KeptSlots
 from coord.workers.worker.outage import outlast, sure_for_s
+from coord.workers.worker.outage_log import warn
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.runaway_guard import RunawayGuard
@@ -90,7 +92,6 @@ from coord.workers.worker.subscriptions import Subscriptions
 from coord.workers.worker.telemetry import WorkerCounters, count_attempts, group_alike, log_verdicts
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 
-RETRY_S = 0.2
 AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
 SUSPECTS_MAX = 1_000  # that wait without a slot
 STACKS_S = 0.3  # time for the children to write their stacks
@@ -419,12 +420,8 @@ class WorkerSession:
         self._on_slots_freed()
 
     async def _trusts_records(self, held: HeldJob) -> bool:
-        while True:
-            try:
-                return await trusts_records(self._client, self._places, held.id, held.kv, held.job)
-            except (Unavailable, MaybeDone) as error:
-                self._log.warning("cluster unavailable", error=str(error))
-                await asyncio.sleep(RETRY_S)
+        asking = partial(trusts_records, self._client, self._places, held.id, held.kv, held.job)
+        return await until_answered(asking, warn("cluster unavailable", worker=self._name))
 
     def _on_recorded(self, results: Sequence[tuple[HeldJob, bool]]) -> None:
         self._dispatcher.on_recorded(results)

@@ -15,6 +15,7 @@ from coord.aliases import ALIAS, Duration, aliased
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queue_patterns import best_match, check_queue_or_pattern
+from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
 
 _OWN_GROUPS = Path("/proc/self/cgroup")
 _GROUPS = Path("/sys/fs/cgroup")
@@ -188,6 +189,8 @@ class WorkerSettings(_WorkerSettingsAliases):
         stop_at_lease_end: kill running jobs when the lease has not been renewed for `ttl`, rather
             than when the cluster says that it has ended.
         queue_slots: how many jobs of a queue it holds at most, by the name of the queue.
+        format_level: the highest format level that it announces. A lower one keeps its space
+            readable for the release of that level.
     """
 
     name: str = field(validator=_name)
@@ -204,3 +207,4 @@ class WorkerSettings(_WorkerSettingsAliases):
     only_steward: bool = False
     stop_at_lease_end: bool = False
     queue_slots: Mapping[str, int] = field(factory=dict, validator=_queue_slots, hash=False)
+    format_level: int = field(default=NEWEST_LEVEL, validator=[ge(OLDEST_LEVEL), le(NEWEST_LEVEL)])

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 import structlog
 
+from coord.client.retrying import pause_before_retry
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
@@ -20,7 +21,6 @@ from coord.workers.jobs.transitions import report_start
 from coord.workers.worker.held_job import HeldJob
 
 REPORTS_MAX = 64  # per transaction
-RETRY_S = 0.2
 
 log = structlog.get_logger("workers")
 
@@ -63,6 +63,6 @@ class StartReports:
                     await self._client.txn(success=[move.nested() for move in moves])
                 except (Unavailable, MaybeDone) as error:
                     log.warning("cannot report the start of jobs", error=str(error))
-                    await asyncio.sleep(RETRY_S)
+                    await pause_before_retry(error)
                 else:
                     self.discard(started)

@@ -17,6 +17,7 @@ import msgspec
 import structlog
 
 from coord.client import ops
+from coord.client.retrying import pause_before_retry, until_answered
 from coord.client.shield import outlasting
 from coord.client.tasks import join
 from coord.errors import MaybeDone, Unavailable
@@ -43,10 +44,10 @@ from coord.workers.jobs.transitions import (
     unchanged_since,
 )
 from coord.workers.worker.held_job import HeldJob, Leave, Verdict, dead_letter
+from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 
 FRESH_S = 1.0  # maximum age of what is known about other workers, unless a job may be given up
-RETRY_S = 0.2
 QUIET_S = 60.0  # after so long without a job of a kind, its announcement is deleted
 TAKEN_MAX = 64  # at once
 T = TypeVar("T")
@@ -97,13 +98,10 @@ class UnrunnableJobs:
         clock = asyncio.get_running_loop().time
         since_s = clock() - age_s
         async with self._read_lock:  # one request serves all who were waiting for it
-            while self._read_s < since_s:
+            if self._read_s < since_s:
                 read_s = clock()
-                try:
-                    self._workers = await knowing_workers(self._client, self._places)
-                    self._read_s = read_s
-                except (Unavailable, MaybeDone):
-                    await asyncio.sleep(RETRY_S)
+                reading = partial(knowing_workers, self._client, self._places)
+                self._workers, self._read_s = await until_answered(reading), read_s
         others = (each for each in self._workers if each.worker.name != self._worker)
         return [each for each in others if not each.fault(queue, wanted)]
 
@@ -253,7 +251,7 @@ class LeftJobs:
                 await self._forget(kind)
             except (Unavailable, MaybeDone) as error:
                 log.warning("cannot claim", worker=self._worker, error=str(error))
-                await asyncio.sleep(RETRY_S)
+                await pause_before_retry(error)
             else:
                 self.has_released |= wanted is RELEASED and bool(entries)
                 # Jobs that are claimed now must be passed on, even if this task is cancelled.
@@ -377,14 +375,15 @@ class LeftJobs:
         Raises:
             SessionLost: the session ended first.
         """
-        while not self._session.lost.is_set():
-            try:
-                with session_ends():
-                    return await ask()
-            except (Unavailable, MaybeDone) as error:
-                log.warning("cannot read left jobs", worker=self._worker, error=str(error))
-                await asyncio.sleep(RETRY_S)
-        raise SessionLost
+
+        async def ask_in_session() -> T:
+            if self._session.lost.is_set():
+                raise SessionLost
+            with session_ends():
+                return await ask()
+
+        on_error = warn("cannot read left jobs", worker=self._worker)
+        return await until_answered(ask_in_session, on_error)
 
 
 def release_entry(entry: bytes, held: KeyValue) -> TxnOp:

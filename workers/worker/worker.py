@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import structlog
 from attrs import evolve
 
+from coord.client.retrying import RETRY_S
 from coord.client.tasks import unless
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.recipes.errors import SessionLost
@@ -42,7 +43,6 @@ from coord.workers.worker_registry import (
     living_workers,
 )
 
-RETRY_S = 0.2
 RANDOM: Draw = random.SystemRandom().random
 T = TypeVar("T")
 
@@ -283,6 +283,7 @@ class Worker:
             obey=self._obey,
             known=lambda: self._pool.known,
             application=self._pool.app_path,
+            format_level=settings.format_level,
         )
         if await self._unless_stopped(registration.enter()):
             await self._unless_stopped(self._log_unserved())

@@ -1,6 +1,5 @@
 """`coord worker start --until-empty`: end a worker that has nothing left to do."""
 
-import asyncio
 from collections.abc import Sequence
 
 import structlog
@@ -8,14 +7,13 @@ import structlog
 from coord import aio
 from coord.cli.jobs.relay_process import RelayProcess
 from coord.client import ops
+from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError
 from coord.protocol.requests import RangeReply
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import UNDER_WAY, is_pattern, queues_with_jobs
 from coord.workers.worker.settings import QUEUES_MAX
 from coord.workers.worker.shutdown import Shutdown, Urgency
-
-RETRY_S = 1.0
 
 
 async def end_when_empty(
@@ -63,4 +61,4 @@ async def _until_empty(client: aio.Client, places: KeyLayout, queues: Sequence[s
                 await anext(watch)
         except CoordError as error:
             structlog.get_logger("workers").warning("cannot count the jobs", error=str(error))
-            await asyncio.sleep(RETRY_S)
+            await pause_before_retry(error)

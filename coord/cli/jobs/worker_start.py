@@ -40,6 +40,7 @@ from coord.workers.errors import AppNotLoaded
 from coord.workers.facade.project import claim_space
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
 from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import (
     APP_PATTERN,
@@ -245,6 +246,13 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     is_flag=True,
     help="Kill running jobs once the cluster has not answered for --ttl; else they go on.",
 )
+@click.option(
+    "--format-level",
+    type=click.IntRange(OLDEST_LEVEL, NEWEST_LEVEL),
+    default=NEWEST_LEVEL,
+    show_default=True,
+    help="Keep the job space at this format level, so that you can return to an older release.",
+)
 @click.option("--no-steward", is_flag=True, help="Do not run cluster-wide background work.")
 @click.option(
     "--only-steward",
@@ -382,6 +390,7 @@ def _settings(
         places=PLACES_OF_APP if space is None else KeyLayout(key_bytes(space)),
         steward=not no_steward,
         only_steward=only_steward,
+        format_level=options["format_level"],
         stop_at_lease_end=options["stop_at_lease_end"],
         queue_slots=dict(
             map(_queue_slots, filter(None, ",".join(options["queue_slots"]).split(",")))
