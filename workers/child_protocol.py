@@ -90,7 +90,7 @@ class Stopping(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Interrupt(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Interrupt a job: at its total limit if `is_overdue`, else because the worker stops."""
+    """Interrupt a job: at its total limit if `is_overdue`, else for its worker's reasons."""
 
     run: int
     is_overdue: bool = False
@@ -149,6 +149,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         handles_outcomes: whether a hook wants to be told of stored outcomes.
         not_restartable: the functions that are declared with `restartable=False`.
         declared_in: the file that creates the application; "" if unknown.
+        exclusive: the functions that are declared with `exclusive=True`.
     """
 
     functions: dict[str, str]
@@ -164,6 +165,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     handles_outcomes: bool = False
     not_restartable: frozenset[str] = frozenset()
     declared_in: str = ""
+    exclusive: frozenset[str] = frozenset()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -235,6 +237,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         has_crashed: whether its process died of itself.
         is_shared: whether other jobs ran in that process, and may be the cause.
         reported_by: see `Context.reported_by`.
+        got_term: whether its process got TERM meanwhile, as its programs then probably did.
     """
 
     run: int
@@ -251,6 +254,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     has_crashed: bool = False
     is_shared: bool = False
     reported_by: frozenset[str] = frozenset()
+    got_term: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -267,12 +271,14 @@ class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
 
 class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
-    """A job that has ended early because its worker stops; this is not a failure."""
+    """A job that has ended early because it was interrupted; this is not a failure."""
 
     run: int
     took_us: int
     log: str = ""
     rss_bytes: int = 0
+    replace: bool = False
+    """See `Failed`."""
 
 
 class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):

@@ -12,7 +12,6 @@ from contextlib import (
     AsyncExitStack,
     ExitStack,
     contextmanager,
-    nullcontext,
 )
 from functools import partial
 from typing import Any, TypeGuard, cast
@@ -52,6 +51,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.results import named_results, read_named
 
 STORAGE_AGAIN_MS = 5_000
+STORAGE_STEP_MS = 250
 _HASH_CHARS = 8
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
 _Kind = inspect.Parameter
@@ -78,7 +78,7 @@ class Runnable:
         options: the options it is declared with.
         queues: the queues or patterns from which it runs; () for all.
         handles_events: whether its jobs come from the steward, which cannot seal them.
-        restartable: see `App.job`.
+        restartable, exclusive: see `App.job`.
         unprotected: the protections that are off in its application.
     """
 
@@ -100,6 +100,7 @@ class Runnable:
     handles_events: bool = False
     restartable: bool = True
     unprotected: tuple[str, ...] = ()
+    exclusive: bool = False
     _store: Callable[[], Awaitable[JobStore]] | None = None
 
     @property
@@ -156,10 +157,7 @@ class Runnable:
             return self._steps(running, args)
         if self.codecs is None:
             return self._call(running, args)
-        may_repeat = self.restartable or running.job.attempts_max > 1
-        coding = _Coding(
-            self.codecs, running.name, self.plain_result, self._requires_seal, may_repeat
-        )
+        coding = _Coding(self.codecs, running, self.plain_result, self._requires_seal)
         if self.is_async:
             return coding.around(partial(self._call, running), args)
         result = self._call(running, coding.decoded(args))
@@ -167,7 +165,7 @@ class Runnable:
 
     def _steps(self, running: Running, args: Mapping[str, object]) -> Steps:
         coding = self.codecs and _Coding(
-            self.codecs, running.name, self.plain_result, self._requires_seal
+            self.codecs, running, self.plain_result, self._requires_seal
         )
         context, positional, named = self._prepare(
             running, coding.decoded(args) if coding else args
@@ -292,10 +290,13 @@ class _Coding:
     """Decodes the arguments of one attempt, and encodes its result."""
 
     _codecs: Codecs
-    _job: str
+    _running: Running
     _plain_result: bool
     _requires_seal: bool
-    _may_repeat: bool = True
+
+    @property
+    def _job(self) -> str:
+        return self._running.name
 
     def decoded(self, args: Mapping[str, object]) -> Mapping[str, object]:
         with _waiting_for_storage():
@@ -308,13 +309,25 @@ class _Coding:
                 raise NoRetry(str(error)) from None
 
     def encoded(self, result: object) -> object:
+        """Return a result as it is stored. The work is done, so only the storing is repeated."""
+        failures = 0
+        while isinstance(stored := self._try_encoding(result), StorageUnavailable):
+            failures += 1
+            if self._running.cancelled.wait(_storage_wait_s(stored, failures)):
+                raise stored
+        return stored
+
+    def _try_encoding(self, result: object) -> object:
         if self._plain_result or result is None:
             return result
-        with _waiting_for_storage() if self._may_repeat else nullcontext():
-            try:
-                return self._codecs.encode(self._job, RESULT, to_plain(result))
-            except (Misuse, TypeError, ValueError, OverflowError, RecursionError) as error:
-                raise NoRetry(f"the result cannot be kept: {error}") from None
+        try:
+            return self._codecs.encode(self._job, RESULT, to_plain(result))
+        except StorageMisconfigured:
+            raise
+        except StorageUnavailable as error:
+            return error
+        except (Misuse, TypeError, ValueError, OverflowError, RecursionError) as error:
+            raise NoRetry(f"the result cannot be kept: {error}") from None
 
     async def around(
         self, call: Callable[[Mapping[str, object]], Awaitable[object]], args: Mapping[str, object]
@@ -322,7 +335,18 @@ class _Coding:
         return await self.after(call(await unblocking(self._codecs, partial(self.decoded, args))))
 
     async def after(self, work: Awaitable[object]) -> object:
-        return await unblocking(self._codecs, partial(self.encoded, await work))
+        encode, failures = partial(self._try_encoding, await work), 0
+        while isinstance(stored := await unblocking(self._codecs, encode), StorageUnavailable):
+            failures += 1
+            await asyncio.sleep(_storage_wait_s(stored, failures))
+        return stored
+
+
+def _storage_wait_s(error: StorageUnavailable, failures: int) -> float:
+    """Log that a result could not be stored, and return how long to wait."""
+    if failures.bit_count() == 1:
+        logging.getLogger(LOGGER).warning("%s; the result waits until it can be stored", error)
+    return min(failures * STORAGE_STEP_MS, STORAGE_AGAIN_MS) / 1000
 
 
 @contextmanager

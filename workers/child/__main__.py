@@ -60,6 +60,7 @@ def main(arguments: list[str]) -> None:
         signal.signal(number, _pass_over)
     reset_signals_in_forks()
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
+    signal.signal(signal.SIGTERM, channel.on_term)
     logs = JobLogs(as_json="--json" in arguments)
     streams = _part_from_worker(logs)
     atexit.register(terminate_programs)  # runs last: libraries first end their own processes

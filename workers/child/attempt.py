@@ -466,6 +466,7 @@ def loaded(functions: Functions) -> Loaded:
         not_restartable=frozenset(
             name for name, each in found.items() if not getattr(each, "restartable", True)
         ),
+        exclusive=frozenset(name for name, it in found.items() if getattr(it, "exclusive", False)),
         subscriptions=getattr(functions, "subscriptions", ()),
         batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
@@ -586,7 +587,8 @@ class Execution:
             return self.failed(f"{kind_of(error)}; describing it raises {kind_of(fault)}")
 
     def _raised(self, error: BaseException) -> Outcome:
-        if isinstance(error, WorkerStopping) and self.context.stopping:
+        is_interrupted = self.interruption is WorkerStopping
+        if isinstance(error, WorkerStopping) and (is_interrupted or self.context.stopping):
             return Stopped(self.run.run, self._took_us(), self._log())
         if isinstance(error, Skip) and not self._may_be_cut_short():
             reason = self._covered(sendable(message_of(error))[:MESSAGE_CHARS_MAX] or "skipped")

@@ -8,14 +8,27 @@ and starts to read only then.
 """
 
 import contextlib
+import math
 import os
 import select
 import threading
 import time
 from collections.abc import Callable
+from types import FrameType
+
+import msgspec
 
 from coord.old_names.renamed import add_old_names
-from coord.workers.child_protocol import Failed, Frames, FromChild, Outcome, ToChild, pack, to_child
+from coord.workers.child_protocol import (
+    TERM_GRACE_S,
+    Failed,
+    Frames,
+    FromChild,
+    Outcome,
+    ToChild,
+    pack,
+    to_child,
+)
 
 READ_BYTES = 64 * 1024  # the capacity of a pipe
 POLL_S = 0.01
@@ -33,6 +46,14 @@ class Channel:
         self._frames = Frames()
         self._early: list[ToChild] = []
         self._sending = threading.Lock()
+        self._term_s = -math.inf
+
+    def on_term(self, number: int, frame: FrameType | None) -> None:
+        """Note a TERM, which may be why the running jobs fail."""
+        self._term_s = time.monotonic()
+
+    def _got_term_within(self, seconds: float) -> bool:
+        return time.monotonic() - self._term_s <= seconds + TERM_GRACE_S  # for its programs to end
 
     def redirect(self, asked_fd: int, answers_fd: int) -> None:
         """Use copies of these pipes in place of those that a fork has inherited."""
@@ -41,6 +62,8 @@ class Channel:
 
     def send(self, message: FromChild) -> None:
         """Send one message; blocks while the pipe is full. Can be called from any thread."""
+        if type(message) is Failed and self._got_term_within(message.took_us / 1e6):
+            message = msgspec.structs.replace(message, got_term=True)
         data = pack(message)
         with self._sending:
             sent = os.write(self._answers_fd, data)

@@ -9,7 +9,7 @@ import time
 import msgspec
 
 from coord.process.groups import has_followers, is_cleaning_up
-from coord.workers.child_protocol import TERM_CHECK_S, TERM_GRACE_S, Failed, Outcome
+from coord.workers.child_protocol import TERM_CHECK_S, TERM_GRACE_S, Failed, Outcome, Stopped
 
 
 def lead_group() -> None:
@@ -36,12 +36,12 @@ def lead_group() -> None:
 
 
 def ending_programs(outcome: Outcome) -> Outcome:
-    """Return an outcome that has this child replaced if a failed attempt left a program running.
+    """Return an outcome that has this child replaced if an unfinished attempt left a program.
 
     The program must not run beside the next attempt. It is not killed alone, because a module may
     keep it for later jobs, as a pool of processes.
     """
-    if isinstance(outcome, Failed) and has_followers(os.getpid(), outcome.took_us / 1e6):
+    if isinstance(outcome, Failed | Stopped) and has_followers(os.getpid(), outcome.took_us / 1e6):
         return msgspec.structs.replace(outcome, replace=True)
     return outcome
 

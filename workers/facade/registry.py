@@ -119,6 +119,7 @@ class Registry(Producer):
         lenient: bool = False,
         plain_result: bool = False,
         restartable: bool = True,
+        exclusive: bool = False,
         **options: Unpack[OptionChanges],
     ) -> Declaring: ...
 
@@ -135,6 +136,7 @@ class Registry(Producer):
         lenient: bool = False,
         plain_result: bool = False,
         restartable: bool = True,
+        exclusive: bool = False,
         **options: Any,
     ) -> Any:
         """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
@@ -156,6 +158,8 @@ class Registry(Producer):
             plain_result: keep codecs from its result, so that pipelines can pass it on.
             restartable: with False, a job with one attempt and no checkpoint never begins twice:
                 if it is interrupted, as by the stop of its worker, it is dead.
+            exclusive: a job never runs beside its own next attempt: it is interrupted before the
+                lease of a worker that hears nothing from the cluster can end.
             options: see JobOptions.
 
         Raises:
@@ -198,6 +202,7 @@ class Registry(Producer):
                 plain_result=plain_result,
                 wait=self.wait,
                 restartable=restartable,
+                exclusive=exclusive,
                 store=self.store,
             )
             return self._add(JobType(self, job_name, function, signature, given), runnable)

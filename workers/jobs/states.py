@@ -50,7 +50,7 @@ class Transition(Enum):
     CLAIM = "claim"  #: a worker claims it
     COMPLETE = "complete"  #: its worker stores the result
     RETRY = "retry"  #: its worker records a failed attempt and the time of the next one
-    SNOOZE = "snooze"  #: it asks to be run later
+    SNOOZE = "snooze"  #: it asks to be run later, or has to wait until it can run apart
     GIVE_BACK = "give back"  #: its worker returns it to the queue, for example on shutdown
     LEAVE = "leave"  #: its worker cannot run it, and leaves it to workers that can
     LOSE = "lose"  #: the lease of its worker has ended

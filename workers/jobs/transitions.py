@@ -670,6 +670,13 @@ def put_back(
     return Move((ops.created(key, "==", token),), (ops.delete(key), *steps))
 
 
+def defer(
+    places: KeyLayout, job_id: JobId, job: Job, worker: str, token: int, attempt: int, due_ms: int
+) -> Move:
+    """Return the step that lets a job which was not started wait until `due_ms` (Unix)."""
+    return put_off(places, job_id, _given_up(job, attempt), worker, token, due_ms)
+
+
 def _given_up(job: Job, attempt: int) -> Job:
     """Return a job as it waits again after a claim for `attempt`, which is not counted."""
     job = attempts.waiting_for(job, attempt)

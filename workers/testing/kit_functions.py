@@ -96,6 +96,11 @@ class KitFunction:
         return self._runnable.restartable
 
     @property
+    def exclusive(self) -> bool:
+        """See `App.job`."""
+        return self._runnable.exclusive
+
+    @property
     def codecs(self) -> Codecs | None:
         """Those of its application."""
         return self._runnable.codecs

@@ -36,6 +36,7 @@ from coord.workers.child_protocol import (
     Recall,
     RequestLog,
     RunJob,
+    Stopped,
     Stopping,
     ToFlow,
 )
@@ -45,7 +46,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
-from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, Answer, HeldJob
+from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, WORKER_STOPPED, Answer, HeldJob
 from coord.workers.worker.launcher import Launcher
 from coord.workers.worker.settings import PoolSettings
 
@@ -183,6 +184,7 @@ class ChildPool:
         self._timer = timer
         self._pace = pace
         self._children: list[ChildProcess] = []
+        self._interrupted: dict[ChildProcess, list[HeldJob]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._stopping = False
         self._runs = 0
@@ -336,7 +338,7 @@ class ChildPool:
     def watch_loops(self) -> None:
         """Find out whether a job blocks its event loop; call this often while jobs run."""
         for child in self._children:
-            if child.concurrent and child.assigned and not child.is_paused:
+            if child.concurrent and child.assigned:
                 child.watch_loop(asyncio.get_running_loop().time())
         for child in [each for each in self._children if each.doomed]:
             self._kill_if_due(child)
@@ -399,23 +401,28 @@ class ChildPool:
         child.send([*recall, Cancel(held.run, reason)])
         self._kill_after_grace(held, f"cancelled: {reason}")
 
-    def pause(self, is_wanted: Callable[[HeldJob], bool]) -> bool:
-        """Pause the children that have wanted jobs; return whether that was possible.
-
-        Jobs that wait in other children are taken back.
-        """
+    def interrupt_some(self, is_wanted: Callable[[HeldJob], bool], reason: str) -> int:
+        """Interrupt the wanted jobs and take back all that have not started; return how many."""
+        count, self._interrupted = 0, {}
         for child in self._children:
-            if any(is_wanted(held) for each in child.assigned.values() for held in jobs_of(each)):
-                if not child.pause():
-                    return False
-            elif child.assigned and not child.concurrent:
+            if child.assigned and not child.concurrent:
                 child.send([Recall()])
-        return True
+            for held in child.assigned.values():
+                if any(map(is_wanted, jobs_of(held))):
+                    self._interrupt(child, held, reason)
+                    self._interrupted.setdefault(child, []).append(held)
+                    count += len(jobs_of(held))
+        return count
 
-    def resume(self) -> None:
-        """Let paused children go on."""
-        for child in self._children:
-            child.resume()
+    def kill_interrupted(self) -> None:
+        """Kill at once whatever still runs of the jobs of `interrupt_some`, with their programs."""
+        interrupted, self._interrupted = self._interrupted, {}
+        for child, jobs in interrupted.items():
+            for held in jobs:
+                if held.started_unix_ms and child.assigned.get(held.run) is held:
+                    child.doomed.setdefault(held, "it did not stop, and was killed")
+            if child.is_spoiled or any(held in child.doomed for held in jobs):
+                self._kill_doomed(child, type(child).kill)
 
     def announce_stop(self) -> None:
         """Tell running jobs that the worker stops, and take back those that have not started."""
@@ -427,10 +434,13 @@ class ChildPool:
         """Interrupt jobs that still run after `announce_stop`; `owner.on_outcomes` is called."""
         for child in self._children:
             for held in child.assigned.values():
-                if not held.is_overdue:  # else it is cleaning up already
-                    for each in (held, *jobs_of(held)):
-                        each.is_interrupted = not each.is_overdue
-                    child.send([Interrupt(held.run)])
+                self._interrupt(child, held, WORKER_STOPPED)
+
+    def _interrupt(self, child: ChildProcess, held: HeldJob, reason: str) -> None:
+        if not (held.is_overdue or held.is_interrupted):  # else it is cleaning up already
+            for each in (held, *jobs_of(held)):
+                each.is_interrupted, each.interruption = not each.is_overdue, reason
+            child.send([Interrupt(held.run)])
 
     def request_log(self, held: HeldJob, beyond: int) -> None:
         """Request the output of a job after a byte of its log; `owner.on_log` is called with it."""
@@ -542,7 +552,9 @@ class ChildPool:
                     return
                 free, depths[child] = free - 1, own_depth
                 yield child
-        loads = sorted((len(child.assigned), at, child) for at, child in enumerate(ready))
+        long_ago_s = asyncio.get_running_loop().time() - STUCK_S
+        moving = (each for each in ready if each in depths or each.busy_since_s > long_ago_s)
+        loads = sorted((len(child.assigned), at, child) for at, child in enumerate(moving))
         while loads:
             load, at, child = loads[0]
             if child not in depths:
@@ -608,27 +620,21 @@ class ChildPool:
         held.is_overdue = True
         if not held.is_interrupted:  # else it is cleaning up already
             child.send([Interrupt(held.run, is_overdue=True)])
-            self._kill_after_grace(held, "it did not stop, and was killed")
+        self._kill_after_grace(held, "it did not stop, and was killed")
 
     def _kill_after_grace(self, held: HeldJob, cause: str) -> None:
         grace_s = self._settings.cancel_grace_ms / 1000
         self._later(grace_s, held, lambda child: self._kill_for(child, held, cause))
 
     def _later(self, delay_s: float, held: HeldJob, do: Callable[[ChildProcess], None]) -> None:
-        """Call `do` if the job still runs after so long, not counting pauses of its child."""
-        run, loop = held.run, asyncio.get_running_loop()
-        since_s = loop.time()
+        """Call `do` if the job still runs after so long."""
+        run = held.run
 
         def if_still_running() -> None:
-            child = self._child_of(held)
-            if child is None or held.run != run:
-                return
-            if (paused_s := child.paused_since(since_s)) > 0:
-                self._later(max(paused_s, STUCK_S), held, do)
-            else:
+            if (child := self._child_of(held)) is not None and held.run == run:
                 do(child)
 
-        held.clocks.append(loop.call_later(delay_s, if_still_running))
+        held.clocks.append(asyncio.get_running_loop().call_later(delay_s, if_still_running))
 
     def _kill_for(self, child: ChildProcess, held: HeldJob, cause: str) -> None:
         """Kill a child because of one job; jobs that run beside it may finish first."""
@@ -653,17 +659,20 @@ class ChildPool:
             self._kill_doomed(child)
         return is_due
 
-    def _kill_doomed(self, child: ChildProcess) -> None:
-        if child.killed_for:
+    def _kill_doomed(
+        self, child: ChildProcess, end: Callable[[ChildProcess, str], None] | None = None
+    ) -> None:
+        if child.killed_for and end is None:
             return
-        held, cause = next(iter(child.doomed.items()))
+        guilty = next((held.id for held in child.doomed), "the programs of another job")
+        cause = next(iter(child.doomed.values()), "a job has left programs running")
         others = [other for other in child.assigned.values() if other not in child.doomed]
         child.assigned = {run: each for run, each in child.assigned.items() if each in child.doomed}
-        child.terminate(cause)
+        (end or type(child).terminate)(child, cause)
         for other in [each for each in others if each.started_unix_ms and not each.may_restart]:
             others.remove(other)
             other.stop_clocks()
-            why = NOT_RESTARTED.format(f"its process was killed for {held.id}")
+            why = NOT_RESTARTED.format(f"its process was killed for {guilty}")
             self._notify_ended([(other, Failed(other.run, 0, why, is_lost=True))])
         self._return(others)
 
@@ -712,19 +721,20 @@ class ChildPool:
         if child.doomed:
             answers = [(held, _as_if_killed(child, held, outcome)) for held, outcome in answers]
         outdated: list[HeldJob] = []
-        must_retire = self._limit_reached(child) and not child.assigned
         for held, outcome in answers:
             held.started_unix_ms = held.started_unix_ms or now_unix_ms
             if held.clocks:
                 held.stop_clocks()
             if type(held) is HeldCall:
-                must_retire |= held.spoils_child
+                child.is_spoiled |= held.spoils_child
             if type(outcome) is Failed:
-                must_retire |= outcome.replace
+                child.is_spoiled |= outcome.replace
                 if outcome.is_misfit and self._is_outdated(child, held.job):
                     outdated.append(held)
+            elif type(outcome) is Stopped:
+                child.is_spoiled |= outcome.replace
         self._pace.record_all(answers)
-        if must_retire or outdated:
+        if child.is_spoiled or outdated or (self._limit_reached(child) and not child.assigned):
             self._retire(child)
         elif self._settings.child_memory_bytes_max and not child.retiring:
             held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
@@ -826,6 +836,7 @@ class ChildPool:
             if held.position or held.is_overdue:
                 held.record_progress()
             held.was_aborted |= held.started_unix_ms > 0
+            held.is_interrupted = False
             held.run = 0
             held.started_unix_ms = 0
         if jobs and self.owner is not None:

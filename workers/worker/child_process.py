@@ -5,7 +5,6 @@ running one. If the child dies, that job has failed, with the cause of death as 
 """
 
 import asyncio
-import math
 import os
 import signal
 import sys
@@ -132,8 +131,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
-        self._paused_s = (0.0, 0.0)
-        """When its last pause began and ended, on the clock of the event loop."""
+        self.is_spoiled = False
+        """Whether a job has left something running in it, which ends only with it."""
         self._owner = owner
         self._echo = echo
         self._frames = Frames()
@@ -234,30 +233,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif step is LoopAction.DUMP_STACKS:
             self.ask_for_stacks()
 
-    @property
-    def is_paused(self) -> bool:
-        """Whether it stands still because of `pause`."""
-        return self._paused_s[1] == math.inf
-
-    def pause(self) -> bool:
-        """Stop the child and its programs where they are; False if it has no process."""
-        if self.pid is None:
-            return False
-        self._signal_group(self.pid, signal.SIGSTOP)
-        self._paused_s = asyncio.get_running_loop().time(), math.inf
-        return True
-
-    def resume(self) -> None:
-        """Let it go on after `pause`."""
-        if self.is_paused and self.pid is not None:
-            self._signal_group(self.pid, signal.SIGCONT)
-            self._paused_s = self._paused_s[0], asyncio.get_running_loop().time()
-
-    def paused_since(self, since_s: float) -> float:
-        """Return how much of its last pause was after a time of the event loop's clock."""
-        began_s, ended_s = self._paused_s
-        return min(ended_s, asyncio.get_running_loop().time()) - max(began_s, since_s)
-
     def kill(self, reason: str) -> None:
         """Kill the child and all processes of its process group, such as those its jobs started.
 
@@ -274,7 +249,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """Like `kill`, but programs that its jobs have started first get TERM and some time."""
         if self.killed_for:
             return
-        if (pid := self.pid) is None or self.is_paused or not is_cleaning_up(pid):
+        if (pid := self.pid) is None or not is_cleaning_up(pid):
             self.kill(reason)
             return
         self.retiring, self.killed_for, loop = True, reason, asyncio.get_running_loop()

@@ -15,15 +15,16 @@ from coord.workers.jobs.functions import RELEASED
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.claim_records import ClaimRecords
 from coord.workers.worker.gatherer import Gatherer
-from coord.workers.worker.held_call import HeldCall, jobs_of
+from coord.workers.worker.held_call import jobs_of
 from coord.workers.worker.held_job import (
+    Defer,
     HeldJob,
     Leave,
     PutBack,
     Verdict,
     before_start,
 )
-from coord.workers.worker.isolation import Suspects
+from coord.workers.worker.isolation import DEFER_MS, Suspects
 from coord.workers.worker.job_requests import LogFeeds
 from coord.workers.worker.pipeline_stops import PipelineStops
 
@@ -57,7 +58,7 @@ class Dispatcher:
         """
         self.backlog: deque[HeldJob] = deque()
         """Oldest first. The jobs of batch functions wait in the gatherer instead."""
-        self.suspects = Suspects(pool.slots)
+        self.suspects = Suspects()
         self._at_stake: set[HeldJob] = set()
         """The last attempts whose starts are recorded and whose verdicts are not."""
         self._records = records
@@ -78,7 +79,7 @@ class Dispatcher:
         """Let jobs wait for a child, or for the rest of their batch."""
         batches, now_s = self._pool.application.batches, asyncio.get_running_loop().time()
         for held in jobs:
-            if attempts.crashes(held.job) and held not in self.suspects.released:
+            if attempts.crashes(held.job) and not self.suspects.admit(held, self._pool.slots):
                 held.held_s = now_s
                 self.suspects.waiting.append(held)
             elif held.job.name in batches:
@@ -120,19 +121,11 @@ class Dispatcher:
 
     def forget(self, jobs: Iterable[HeldJob]) -> None:
         """Note that the verdicts on jobs are stored, which others may have waited for."""
-        if self._at_stake or self.suspects.released:
+        if self._at_stake or self.suspects.admitted:
             for held in jobs:
                 self._at_stake.discard(held)
-                self.suspects.released.pop(held, None)
+                self.suspects.forget(held)
             self.dispatch_soon()
-
-    @property
-    def is_held_back(self) -> bool:
-        """Whether no job but a suspect may start."""
-        suspects = self.suspects
-        if not (suspects.waiting or suspects.released):
-            return False
-        return suspects.holds_others_back(asyncio.get_running_loop().time())
 
     def close(self) -> None:
         """Start no more jobs, because the pool passes to the next session."""
@@ -153,7 +146,7 @@ class Dispatcher:
         if self._is_closed or self._is_in_doubt():
             return
         if self.suspects.waiting:
-            self._release_suspects()
+            self.add(list(self.suspects.admit_waiting(self._pool.slots)))
         if self._gatherer.calls and not self._dispatch_calls():
             return  # a call needs an idle child, which short jobs behind it would never leave it
         if self.backlog:
@@ -179,12 +172,8 @@ class Dispatcher:
         """Give jobs in order while there is room; end those that have expired while they waited."""
         backlog, now_unix_ms = self.backlog, self._timer.now_unix_ms()
 
-        may_go = self.suspects.released.__contains__ if self.is_held_back else None
-
         def may_start(held: HeldJob) -> bool:
-            if held.needs_record or (may_go and not may_go(held)):
-                return False
-            return before_start(held, self._name, now_unix_ms) is None
+            return not held.needs_record and before_start(held, self._name, now_unix_ms) is None
 
         while True:
             count = self._pool.give(takewhile(may_start, backlog))
@@ -193,11 +182,11 @@ class Dispatcher:
                 break
             self._settle(backlog.popleft(), ending)
         if backlog and backlog[0].needs_record:
-            self._record_starts(filter(may_go, backlog))
+            self._record_starts(backlog)
         if backlog and self._pool.allows_overtaking:
             # The first job cannot starve: a process that becomes free brings its slot along.
             others = [held for held in backlog if not self._pool.needs_process(held.job)]
-            self._record_starts(filter(may_go, others))
+            self._record_starts(others)
             jobs = list(filter(may_start, others))
             given = jobs[: self._pool.give(iter(jobs))]
             for held in given:
@@ -212,8 +201,6 @@ class Dispatcher:
                 self._gatherer.remove(held)  # it has expired while it waited
                 self._settle(held, ending)
         wanted = list(calls)
-        if self.is_held_back:
-            wanted = [call for call in calls if call.members[0] in self.suspects.released]
         count = self._pool.give(takewhile(_is_recorded, wanted))
         self._record_starts(wanted[count:])
         for given in wanted[:count]:
@@ -221,16 +208,6 @@ class Dispatcher:
             self._on_given(given.members)
             self._on_slots_freed()  # its jobs now take only one slot
         return count == len(wanted)
-
-    def _release_suspects(self) -> None:
-        """Put the suspects whose turn has come before all other jobs."""
-        now_s = asyncio.get_running_loop().time()
-        for held in reversed(list(self.suspects.release(self._pool.running, now_s))):
-            held.held_s = now_s
-            if held.job.name in self._pool.application.batches:
-                self._gatherer.calls.appendleft(HeldCall.of([held], now_s))
-            else:
-                self.backlog.appendleft(held)
 
     def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
         """Record the starts of the first jobs or calls, as far as slots are free for them.
@@ -245,8 +222,8 @@ class Dispatcher:
                     if len(self._at_stake) >= 2 * self._pool.slots:
                         return
                     self._at_stake.add(held)
-                is_apart = self.suspects.is_apart(held) and len(jobs_of(each)) == 1
-                self._records.add(held, in_company=not is_apart)
+                is_apart = self._pool.slots == 1 or self.suspects.is_apart(held)
+                self._records.add(held, in_company=not is_apart or len(jobs_of(each)) > 1)
 
     def _is_being_recorded(self, each: HeldJob) -> bool:
         return any(held in self._records.pending for held in jobs_of(each))
@@ -269,10 +246,10 @@ class Dispatcher:
             lambda call: call.held_s < long_ago_s and not self._is_being_recorded(call)
         ):
             self.put_back(held)
-        if self.suspects.waiting or self.suspects.released:
-            for held in self.suspects.take_overdue(asyncio.get_running_loop().time()):
-                self.put_back(held)
-            self._on_slots_freed()  # a probation may be over
+        while self.suspects.waiting and self.suspects.waiting[0].held_s < long_ago_s:
+            # Back in its queue, it would be the first job that this worker claims again.
+            due_unix_ms = self._timer.now_unix_ms() + DEFER_MS + self._pool.slots
+            self._settle(self.suspects.waiting.popleft(), Defer(due_unix_ms))
         if self.backlog or self._gatherer.calls or self.suspects.waiting or self._pool.running:
             self.sweep_later()
 

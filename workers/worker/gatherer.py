@@ -87,7 +87,11 @@ class Gatherer:
     def add(self, held: HeldJob) -> None:
         """Keep a job of a batch function; this may add to `calls`."""
         batching = self._pool.application.batches[held.job.name]
-        self._add_calls(self._gatherings.add(held, batching, self._timer.now_unix_ms()))
+        for full in self._gatherings.add(held, batching, self._timer.now_unix_ms()):
+            takes_last_slot = self._pool.running + len(self.calls) + 1 >= self._pool.slots
+            if takes_last_slot and self._pool.pace.is_long(held.job.name):
+                self.start_due(before=full[0])
+            self._add_calls([full])
         self._changed.set()
 
     def remove(self, held: HeldJob) -> bool:
@@ -114,11 +118,13 @@ class Gatherer:
             jobs += self.calls.popleft().members
         return jobs
 
-    def start_due(self) -> None:
-        """End the waits that are over, although more jobs may come."""
+    def start_due(self, before: HeldJob | None = None) -> None:
+        """End the waits that are over, although more jobs may come; with a job, only older ones."""
         now_unix_ms = self._timer.now_unix_ms()
         for each in list(self._gatherings.open.values()):
-            if each.has_waited(now_unix_ms) and now_unix_ms - each.opened_unix_ms <= FRESH_MS:
+            is_fresh = now_unix_ms - each.opened_unix_ms <= FRESH_MS
+            is_older = before is None or next(iter(each.jobs)).id.item < before.id.item
+            if is_fresh and is_older and each.has_waited(now_unix_ms):
                 self._add_calls([self._gatherings.close(each)])
 
     def recheck(self) -> None:

@@ -31,7 +31,9 @@ NO_JOB = "(no job)"  # name of a dead job whose value was not a job
 Draw = Callable[[], float]
 """Returns a random number from 0 to 1."""
 IN_DOUBT = "it may have run in part or in full"
-INTERRUPTED = "interrupted, because its worker stopped; not counted"
+WORKER_STOPPED = "its worker stopped"
+NOT_COUNTED = "interrupted, because {}; not counted"
+INTERRUPTED = NOT_COUNTED.format(WORKER_STOPPED)
 NOT_RESTARTED = "interrupted, because {}; it is not restartable"
 SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
 SKEW_MS_MAX = 1_000
@@ -59,7 +61,8 @@ class HeldJob:
         clocks: timers for its time limits.
         taken: for a job that other workers had left: what it needs, and the key that records this
             worker's claim.
-        is_interrupted: whether it was interrupted because the worker stops.
+        is_interrupted: whether it was interrupted for a reason that is not its own.
+        interruption: that reason.
         is_overdue: whether it was interrupted at its total limit.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
         stage: the stage of its pipeline, once the worker has read whether that stops.
@@ -96,6 +99,7 @@ class HeldJob:
     rewrites: int = 0
     is_restartable: bool = True
     reported_by: frozenset[str] = frozenset()
+    interruption: str = WORKER_STOPPED
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.
@@ -193,6 +197,13 @@ class SnoozeUntil:
 
 
 @frozen
+class Defer:
+    """The job cannot start here now. It waits until `due_unix_ms`; the attempt does not count."""
+
+    due_unix_ms: int
+
+
+@frozen
 class PutBack:
     """Return the job to the queue; the attempt does not count."""
 
@@ -213,7 +224,7 @@ class Leave:
     is_for_all: bool = False
 
 
-Verdict = End | RetryLater | SnoozeUntil | PutBack | Leave
+Verdict = End | RetryLater | SnoozeUntil | Defer | PutBack | Leave
 
 
 class Settled(Enum):
@@ -279,13 +290,14 @@ def _end_of_sleep(held: HeldJob, due_unix_ms: int, now_unix_ms: int) -> int:
 
 
 def interrupted(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> PutBack | End:
-    """Return the verdict on a job that has not ended when its worker stops."""
+    """Return the verdict on a job that was interrupted, as by the stop of its worker."""
     if not held.started_unix_ms:
         return PutBack()
     if not held.may_restart:
-        cause = NOT_RESTARTED.format("its worker stopped")
+        cause = NOT_RESTARTED.format(held.interruption)
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, log))
-    return PutBack(_came_to_nothing(held, INTERRUPTED, worker, now_unix_ms, log))
+    cause = NOT_COUNTED.format(held.interruption)
+    return PutBack(_came_to_nothing(held, cause, worker, now_unix_ms, log))
 
 
 def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:

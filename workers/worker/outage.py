@@ -1,51 +1,116 @@
-"""What a worker does while it cannot tell whether its lease, and so its claims, still stand.
+"""What a worker does while it cannot tell whether its lease, and so its claims, will stand.
 
 Leases do not age while the cluster is down, but they do if only this worker is cut off. So jobs go
-on, and nothing new starts. A job under a limit or an order key could meet its successor on another
-worker; its process is paused until the cluster answers.
+on, and nothing new starts. An exclusive job must not meet its successor on another worker: it is
+interrupted shortly before the lease may end, and killed if it has not stopped by then.
 """
 
 import asyncio
 import math
+from collections.abc import Callable
+from itertools import count
 
 import structlog
 
+from coord.client.retrying import until_answered
 from coord.client.session import Session
-from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
+from coord.recipes.parts.timer import Timer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.limits.store import read_limits
 from coord.workers.worker.child_pool import ChildPool
+from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.settings import WorkerSettings
 
 TICK_S = 0.001  # a shorter sleep may not advance the clock
 CHECK_S = 0.1  # interval of checks whether the cluster has answered
 CLOCK_CHECK_S = 1.0  # timers of the event loop stand still while the machine is suspended
+KILL_AHEAD_S = 0.25  # before the lease may end
+RULES_S = 1.0  # interval of the search for limits whose rules are not known
+RULES_KEPT = 10  # such intervals
+IN_DOUBT = "the cluster did not answer its worker"
 
 log = structlog.get_logger("workers")
 
 
-def sure_for_s(session: KeptLease) -> float:
-    """Return for how long a session surely stands; one that ends by its clock is never in doubt."""
-    if isinstance(session, Session) and session.patient:
-        return session.sure_for_ms / 1000
-    return math.inf
+class OutageGuard:
+    """Ends the exclusive jobs of one session before its lease can end."""
 
+    def __init__(
+        self,
+        client: JobClient,
+        session: KeptLease,
+        settings: WorkerSettings,
+        pool: ChildPool,
+        timer: Timer,
+    ) -> None:
+        self._client = client
+        self._settings = settings
+        self._pool = pool
+        self._timer = timer
+        # Any other session ends by its own clock, and is never in doubt.
+        self._patient = session if isinstance(session, Session) and session.patient else None
+        ttl_s = settings.ttl_ms / 1000
+        self._kill_s = min(KILL_AHEAD_S, ttl_s / 20)
+        # A healthy lease is sure for two thirds of its time to live.
+        self._doubt_s = self._kill_s + min(settings.cleanup_s, ttl_s / 4)
+        self._is_exclusive_by_limit: dict[str, bool] = {}
 
-async def outlast(session: KeptLease, pool: ChildPool, worker: str) -> None:
-    """Wait until a session is in doubt, and then until the cluster has confirmed it.
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the lease may have ended, or may before a new job could be stopped."""
+        return self._sure_for_s() <= self._doubt_s
 
-    Raises:
-        SessionLost: a job that must not meet its successor cannot be paused.
-    """
-    if sure_for_s(session) == math.inf:
-        await asyncio.Future()
-    while (left_s := sure_for_s(session)) > 0:  # noqa: ASYNC110 - renewals move the deadline
-        await asyncio.sleep(min(max(left_s, TICK_S), CLOCK_CHECK_S))
-    if not pool.pause(lambda held: bool(held.job.limits)):
-        raise SessionLost
-    log.warning(
-        "lease in doubt; no job starts, and those under a limit or an order key are paused",
-        worker=worker,
-    )
-    while sure_for_s(session) <= 0:  # noqa: ASYNC110 - the client renews without telling
-        await asyncio.sleep(CHECK_S)
-    pool.resume()
-    log.info("lease confirmed; all claims still stand", worker=worker)
+    def is_exclusive(self, held: HeldJob) -> bool:
+        """Tell whether a job must not overlap with its successor, or may be such a job."""
+        return held.job.name in self._pool.application.exclusive or any(
+            self._is_exclusive_by_limit.get(limit, True) for limit in held.job.limits
+        )
+
+    async def run(self, on_confirmed: Callable[[], None]) -> None:
+        """Outlast each outage, until cancelled."""
+        if self._patient is None:
+            return
+        while True:
+            while not self.is_in_doubt:
+                await self._sleep_towards(self._doubt_s, CLOCK_CHECK_S)
+            jobs = self._pool.interrupt_some(self.is_exclusive, IN_DOUBT)
+            about = {"worker": self._settings.name, "interrupted": jobs}
+            log.warning(
+                "lease in doubt; no job starts, and exclusive jobs are interrupted", **about
+            )
+            while self._kill_s < self._sure_for_s() <= self._doubt_s:
+                await self._sleep_towards(self._kill_s, CHECK_S)
+            if self.is_in_doubt:
+                self._pool.kill_interrupted()
+            while self.is_in_doubt:  # noqa: ASYNC110 - the client renews without telling
+                await asyncio.sleep(CHECK_S)
+            log.info("lease confirmed; all claims still stand", worker=self._settings.name)
+            on_confirmed()
+
+    async def follow_rules(self) -> None:
+        """Learn which limits of the running jobs only have a rate, until cancelled."""
+        if self._patient is None:
+            return
+        for turn in count(1):
+            await asyncio.sleep(RULES_S)
+            names = {limit for held in self._pool.assigned for limit in held.job.limits}
+            known = self._is_exclusive_by_limit if turn % RULES_KEPT else {}
+            unknown = sorted(
+                it for it in names - known.keys() if not it.startswith(BUILT_IN_LIMITS)
+            )
+            self._is_exclusive_by_limit = known | await self._read_rules(unknown)
+
+    async def _read_rules(self, limits: list[str]) -> dict[str, bool]:
+        windows, places = dict.fromkeys(limits, 0), self._settings.places
+        views = await until_answered(
+            lambda: read_limits(self._client, places, windows, self._timer.now_unix_ms())
+        )
+        return {name: bool(view.rule and view.rule.concurrency) for name, view in views.items()}
+
+    def _sure_for_s(self) -> float:
+        return math.inf if self._patient is None else self._patient.sure_for_ms / 1000
+
+    async def _sleep_towards(self, sure_for_s: float, most_s: float) -> None:
+        await asyncio.sleep(min(max(self._sure_for_s() - sure_for_s, TICK_S), most_s))

@@ -80,7 +80,7 @@ from coord.workers.worker.held_job import (
 from coord.workers.worker.isolation import spared
 from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
 from coord.workers.worker.kept_slots import KeptSlots
-from coord.workers.worker.outage import outlast, sure_for_s
+from coord.workers.worker.outage import OutageGuard
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
@@ -94,6 +94,7 @@ from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 
 AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
 SUSPECTS_MAX = 1_000  # that wait without a slot
+TERM_SPREAD_S = 1.0  # between the signals to a child and to its worker
 STACKS_S = 0.3  # time for the children to write their stacks
 
 log = structlog.get_logger("workers")
@@ -181,6 +182,8 @@ class WorkerSession:
             recorder=self._recorder,
             abort=self._abort,
         )
+        self._outages = OutageGuard(client, session, settings, pool, timer)
+        self._shutdown = Shutdown()
         self._elections = Elections(client, session, settings, pool, timer)
         self._claimer = JobClaimer(client, session, settings, self)
         self._kept = KeptSlots(client, places, self._claimer, self._spawn, self._on_slots_freed)
@@ -209,8 +212,8 @@ class WorkerSession:
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether the lease may have ended, because the cluster has not answered for so long."""
-        return sure_for_s(self._session) <= 0
+        """Whether the lease may soon have ended, because the cluster has not answered for long."""
+        return self._outages.is_in_doubt
 
     async def run(self, shutdown: Shutdown, registration: Registration) -> None:
         """Work until told to stop; then finish or return the held jobs.
@@ -238,7 +241,7 @@ class WorkerSession:
         group, last_writes = asyncio.TaskGroup(), asyncio.timeout(None)
         try:
             async with last_writes, group:
-                self._group, self._registration = group, registration
+                self._group, self._registration, self._shutdown = group, registration, shutdown
                 self._pool.owner = self
                 tasks = [group.create_task(work) for work in self._background_work(registration)]
                 self._claimer.open(group)
@@ -272,7 +275,8 @@ class WorkerSession:
         yield self._gatherer.run()
         yield self._records.send()
         yield self._records.scan()
-        yield self._outlast_outages()
+        yield self._outages.run(self.on_capacity)
+        yield self._outages.follow_rules()
         yield self._fail_when_lost()
         yield self._elections.run_for_steward()
         yield self._elections.run_for_waker()
@@ -301,11 +305,6 @@ class WorkerSession:
         await self._session.lost.wait()
         raise SessionLost
 
-    async def _outlast_outages(self) -> None:
-        while True:
-            await outlast(self._session, self._pool, self._name)
-            self.on_capacity()
-
     # --- claiming (called by the claimer) ---
 
     @property
@@ -329,7 +328,7 @@ class WorkerSession:
         A claim that waits takes only free slots: by the time it is answered, the running jobs may
         have turned out to be long.
         """
-        if not self._claiming or not self._pool.is_ready or self._is_held_back:
+        if not self._claiming or not self._pool.is_ready or self.is_in_doubt:
             return 0
         ahead = self._run_times.ahead(self._settings.crew.slots)
         if self._is_recording:
@@ -341,10 +340,6 @@ class WorkerSession:
         if is_behind and not ahead:
             return 0
         return self._pool.claimable(free + ahead, waiting)
-
-    @property
-    def _is_held_back(self) -> bool:
-        return self._dispatcher.is_held_back or self.is_in_doubt
 
     def room_by_queue(self) -> Mapping[str, int]:
         """Return the free slots of the queues that have their own."""
@@ -498,7 +493,7 @@ class WorkerSession:
         """
         if (
             self._pool.is_stalled
-            or self._is_held_back
+            or self.is_in_doubt
             or not (self._claiming and self._pool.is_ready)
         ):
             return 0
@@ -512,8 +507,6 @@ class WorkerSession:
     @property
     def _free_slots(self) -> int:
         free = self._settings.crew.slots - len(self._held) + self._settling + self._gatherer.filling
-        if self._dispatcher.is_held_back:
-            return 0
         free += min(len(self._dispatcher.suspects.waiting), SUSPECTS_MAX)
         for call in self._pool.calls:
             free += len(call.members) - 1
@@ -555,6 +548,8 @@ class WorkerSession:
                 self._settle(held, judge(held, outcome, self._name, now_unix_ms, self._draw))
             elif isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
                 self._refuse_misfit(held, outcome)
+            elif isinstance(outcome, Failed) and outcome.got_term:
+                self._spawn(self._judge_after_term(held, outcome, now_unix_ms))
             else:
                 self._on_unfinished(held, outcome, now_unix_ms)
         self._counters.time_all(finished, now_unix_ms)
@@ -565,6 +560,14 @@ class WorkerSession:
         before = held.taken[0].refused if held.taken is not None else ()
         refused = {*before, parameters.types} if parameters is not None else before
         self._refuse(held, outcome.cause, refused)
+
+    async def _judge_after_term(self, held: HeldJob, outcome: Failed, now_unix_ms: int) -> None:
+        """Take a failure for an interruption if TERM went to all processes, in whatever order."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(TERM_SPREAD_S):
+                await self._shutdown.at_least(Urgency.STOP)
+            held.is_interrupted = not held.is_overdue
+        self._on_unfinished(held, outcome, now_unix_ms)
 
     def _on_unfinished(self, held: HeldJob, outcome: Outcome, now_unix_ms: int) -> None:
         """Keep what the next run of a job needs, and send the verdict."""

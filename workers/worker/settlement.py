@@ -18,6 +18,7 @@ from coord.workers.jobs.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Move,
+    defer,
     end_held,
     leave,
     put_back,
@@ -27,6 +28,7 @@ from coord.workers.jobs.transitions import (
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.result_pages import keeping, pages_prefix
 from coord.workers.worker.held_job import (
+    Defer,
     End,
     HeldJob,
     Leave,
@@ -244,7 +246,7 @@ def _waiting(
     places: KeyLayout,
     worker: str,
     held: HeldJob,
-    verdict: RetryLater | SnoozeUntil | Leave,
+    verdict: RetryLater | SnoozeUntil | Defer | Leave,
     now_unix_ms: int,
 ) -> Move:
     """Return the step after which the job waits: for a time, or for a worker that can run it."""
@@ -253,6 +255,10 @@ def _waiting(
             places, held.id, held.job, worker, held.token, held.attempt,
             verdict.wanted.kind, now_unix_ms,
         )  # fmt: skip
+    if isinstance(verdict, Defer):
+        return defer(
+            places, held.id, held.job, worker, held.token, held.attempt, verdict.due_unix_ms
+        )
     if isinstance(verdict, RetryLater):
         return retry(
             places, held.id, held.job, worker, held.token, verdict.attempt, verdict.due_unix_ms

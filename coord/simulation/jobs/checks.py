@@ -35,7 +35,7 @@ class JobLog:
     def __init__(self, told: Told, play: Play | KeyLayout) -> None:
         places = play if isinstance(play, KeyLayout) else play.places
         self.rules = JobRules(places)
-        self.losses = LossRules(places, can_pause=False, history_revisions=_HISTORY_MIN)
+        self.losses = LossRules(places, history_revisions=_HISTORY_MIN)
         self.counts: Counter[str] = Counter()
         self._told = told
         self._places = places

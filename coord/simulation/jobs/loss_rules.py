@@ -22,16 +22,8 @@ from coord.workers.worker_registry import WorkerEntry, read_entry
 class LossRules:
     """The rules described in the module; `feed` takes whole revisions, from the first."""
 
-    def __init__(
-        self, places: KeyLayout, *, can_pause: bool = True, history_revisions: int = 100_000
-    ) -> None:
-        """Prepare.
-
-        Args:
-            places: the keys of the space.
-            can_pause: False if workers have no processes, and give up for jobs under limits.
-            history_revisions: how many are kept at least; older proof of a loss is gone.
-        """
+    def __init__(self, places: KeyLayout, *, history_revisions: int = 100_000) -> None:
+        """Prepare; at least `history_revisions` are kept, and older proof of a loss is gone."""
         self._history_revisions = history_revisions
         self._reclaimed: dict[JobId, int] = {}
         """When jobs were claimed again whose losses no worker has written down yet."""
@@ -40,8 +32,6 @@ class LossRules:
         self.lost: Counter[JobId] = Counter()
         """How many claims each job has lost."""
         self._places = places
-        self._can_pause = can_pause
-        self._has_limits = False
         self._wrong: list[str] = []
         self._claims: Counter[JobId] = Counter()
         self._announced: dict[JobId, bool] = {}
@@ -106,7 +96,6 @@ class LossRules:
     def _on_held(self, job_id: JobId, event: Event) -> None:
         job = decode_job(event.kv.value)
         self._claims[job_id] += event.kv.version == 1
-        self._has_limits |= bool(job and job.limits)
         if job is not None and job.started_claim == event.kv.claims:
             self._announced[job_id] = job.tries + event.kv.claims >= job.attempts_max
 
@@ -118,7 +107,7 @@ class LossRules:
         if (worker := read_entry(event.kv.value)) is not None:
             self._workers[event.kv.key] = worker
             jobs = self._given_up.pop(_life(worker), None)
-            if jobs and (self._can_pause or not self._has_limits):
+            if jobs:
                 self._wrong.append(f"{worker.name} gave up claims that still stood: {jobs}")
         return []
 

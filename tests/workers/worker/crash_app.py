@@ -5,10 +5,11 @@ import os
 import subprocess
 import sys
 import threading
+from contextlib import suppress
 from pathlib import Path
 
 from coord.testing.local_cluster import wait_for
-from coord.workers import App, Context, process_index
+from coord.workers import App, Context, WorkerStopping, process_index
 
 app = App()
 LONG_S = 200
@@ -29,6 +30,20 @@ def beat(ctx: Context, log: str, until: str) -> str:
     _note(log, os.getpid())
     _await_file(until)
     return "done"
+
+
+@app.job(exclusive=True)
+def beat_alone(log: str, until: str) -> None:
+    _note(log, os.getpid())
+    _await_file(until)
+
+
+@app.job
+def beat_on(log: str, until: str) -> None:
+    _note(log, os.getpid())
+    with suppress(WorkerStopping):
+        _await_file(until)
+    _await_file(until)
 
 
 @app.job

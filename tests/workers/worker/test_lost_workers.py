@@ -20,16 +20,16 @@ from coord.simulation.jobs.job_rules import JobRules
 from coord.simulation.jobs.loss_rules import LossRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
-from coord.workers.jobs import losses
+from coord.workers.jobs import attempts, losses
 from coord.workers.jobs.functions import wanted_by
-from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.job import Attempt, decode_job
 from coord.workers.jobs.transitions import announce_left, leave, revoke
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker import claim_records
 from coord.workers.worker.child_pool import RunTimes
 from coord.workers.worker.held_job import HeldJob
-from coord.workers.worker.isolation import PROBATION_S, Suspects
+from coord.workers.worker.isolation import Suspects
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.worker import Worker
 
@@ -230,17 +230,47 @@ async def test_a_last_attempt_that_is_lost_in_company_is_repeated(cluster: Local
     assert (ending.state, ending.attempt) == (State.DEAD, 3)
 
 
-@pytest.mark.parametrize(("crashes", "first", "later"), [(1, 8, 8), (2, 1, 0)])
-def test_a_wide_worker_narrows_its_suspects_with_each_crash(
-    crashes: int, first: int, later: int
+@in_loop
+async def test_lost_jobs_with_attempts_to_spare_all_start_at_once(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    for name in "abc":
+        await shop.enqueue(name)
+    for attempt in (1, 2, 3, 4):
+        async with shop.doomed(4):
+            assert await shop.started() == [(name, attempt, None) for name in "abc"]
+
+
+@in_loop
+async def test_a_suspect_that_has_to_wait_is_not_held_and_keeps_its_attempt(
+    cluster: LocalCluster,
 ) -> None:
-    suspects, kv = Suspects(64), KeyValue(b"k", b"", 1, 1, 1, 1, 1)
-    suspects.waiting += (
-        HeldJob(JobId("q", "1"), kv, Job("f", crashes=crashes), 2) for _ in range(40)
-    )
-    assert len(list(suspects.release(0, 0.0))) == first
-    assert suspects.holds_others_back(1.0) is (crashes == 2)
-    assert len(list(suspects.release(0, PROBATION_S))) == later
+    shop = Shop(cluster)
+    await shop.enqueue("last", attempts_max=2)
+    other = await shop.enqueue("other")
+    async with shop.doomed(4):
+        await shop.started()
+    later = shop.store.places.queue("default").later
+    async with shop.store.client.watch(later, prefix=True) as watch, shop.doomed(4):
+        await anext(watch)
+        assert await shop.started() == [("last", 2, None)]
+        shop.go.set()
+        assert (await shop.store.wait(other)).attempt == 2
+
+
+@pytest.mark.parametrize(
+    ("attempt", "spared", "admitted"), [(4, 0, 40), (5, 0, 8), (5, 1, 1), (5, 9, 1)]
+)
+def test_a_wide_worker_narrows_its_suspects_with_each_crash_of_a_last_attempt(
+    attempt: int, spared: int, admitted: int
+) -> None:
+    suspects, kv = Suspects(), KeyValue(b"k", b"", 1, 1, 1, 1, 1)
+    history = (Attempt(5, attempts.LOST_IN_COMPANY),) * spared
+    job = Job("f", crashes=attempt - 1 + spared, history=history)
+    suspects.waiting += (HeldJob(JobId("q", "1"), kv, job, attempt) for _ in range(40))
+    first, *others = suspects.admit_waiting(64)
+    assert (1 + len(others), suspects.is_apart(first)) == (admitted, admitted == 1)
+    suspects.forget(first)
+    assert len(list(suspects.admit_waiting(64))) == (admitted < 40)
 
 
 @in_loop

@@ -4,15 +4,15 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 
 from coord import aio
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local import in_loop
-from coord.workers import Job, JobStore, State
-from coord.workers.testing.running_worker import DEADLINE_S, shows, working
+from coord.workers import Job, JobStore, Limit, LimitStore, State
+from coord.workers.testing.running_worker import DEADLINE_S, working
 from coord.workers.worker.shutdown import Urgency
+from tests.processes import runs
 from tests.workers.worker.test_neighbours import APP, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures("app")]
@@ -20,34 +20,41 @@ pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures
 
 @pytest.mark.parametrize("stops", [False, True])
 @in_loop
-async def test_jobs_go_on_or_are_paused_unless_they_are_to_stop(
+async def test_only_exclusive_jobs_are_interrupted_unless_all_are_to_stop(
     tmp_path: Path, stops: bool
 ) -> None:
-    free, limited, end = (tmp_path / name for name in ("free", "limited", "end"))
+    names, end = ("free", "paced", "limited", "asking", "stubborn"), tmp_path / "end"
+    logs = [tmp_path / name for name in names]
     with started_fleet(tmp_path, "n1") as nodes:
         async with (
             aio.connect(nodes.client("n1"), timeout=60) as client,
-            working(client, APP, slots=2, crew={"preload": True}, ttl=5, stop_at_lease_end=stops),
+            working(
+                client, APP, slots=5, crew={"preload": True}, ttl=6, stop_at_lease_end=stops
+            ) as worker,
         ):
             store, jobs = JobStore(client), []
-            for log, limits in ((free, ()), (limited, ("db",))):
+            await LimitStore(client).set("api", Limit(rate=100))
+            await LimitStore(client).set("db", Limit(concurrency=2))
+            functions = ("beat", "beat", "beat", "beat_alone", "beat_on")
+            for log, name, limit in zip(logs, functions, ("", "api", "db", "", "db"), strict=True):
                 args: dict[str, object] = {"log": str(log), "until": str(end)}
-                job = Job("beat", args, attempts_max=1, limits=limits)
+                job = Job(name, args, attempts_max=1, limits=(limit,) if limit else ())
                 jobs.append(await store.enqueue("default", job))
-            await shows(store, "beating", times=2)
-            await until(lambda: all(log.exists() and log.read_text() for log in (free, limited)))
-            going, paused = (psutil.Process(int(log.read_text())) for log in (free, limited))
+            await until(lambda: all(log.exists() and log.read_text() for log in logs))
+            free, *_, stubborn = (int(log.read_text()) for log in logs)
+            assert worker._session
+            known = worker._session._outages
+            await until(lambda: stops or "api" in known._is_exclusive_by_limit)
             nodes.kill("n1")
-            if stops:
-                await until(lambda: not (going.is_running() or paused.is_running()))
-            else:
-                await until(lambda: paused.status() == psutil.STATUS_STOPPED)
-                assert going.status() != psutil.STATUS_STOPPED
+            await until(lambda: not runs(free if stops else stubborn))
             end.touch()
             await asyncio.to_thread(nodes.start_again, "n1")
-            states = {(await store.wait(job)).state for job in jobs}
-    assert states == {State.DEAD if stops else State.DONE}
-    assert [len(log.read_text().split()) for log in (free, limited)] == [1, 1]
+            endings = [await store.wait(job) for job in jobs]
+    assert {(each.state, each.attempt) for each in endings} == {
+        (State.DEAD if stops else State.DONE, 1)
+    }
+    starts = [len(log.read_text().split()) for log in logs]
+    assert starts == ([1] * 5 if stops else [1, 1, 2, 2, 2])
 
 
 STEPPING = """

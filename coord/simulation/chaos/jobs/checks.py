@@ -13,7 +13,8 @@ from coord.simulation.jobs.job_rules import Entry
 from coord.workers.jobs.attempts import LOST, LOST_IN_COMPANY
 from coord.workers.jobs.job import JobId, plain_result
 from coord.workers.jobs.states import State
-from coord.workers.worker.held_job import INTERRUPTED
+from coord.workers.worker.held_job import INTERRUPTED, NOT_COUNTED
+from coord.workers.worker.outage import IN_DOUBT
 
 
 @frozen
@@ -97,7 +98,10 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
     counts["jobs that came to their end more than once"] += len(ended) > 1
     counts["completions refused or never told"] += sum(each != ending.attempt for each in ended)
     causes = Counter(each.cause for each in ending.history)
-    failed = len(ending.history) - causes[LOST] - causes[LOST_IN_COMPANY] - causes[INTERRUPTED]
+    cut_off = causes[NOT_COUNTED.format(IN_DOUBT)]
+    others = causes[LOST] + causes[LOST_IN_COMPANY] + causes[INTERRUPTED] + cut_off
+    failed = len(ending.history) - others
+    counts["attempts interrupted by an outage"] += cut_off
     counts["claims lost with a worker"] += max(0, ending.attempt - 1 - failed)
     counts["attempts interrupted by a deploy"] += causes[INTERRUPTED]
     if expected is State.DONE and ending.attempt not in ended:
