@@ -41,7 +41,7 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "feature-level",
         0,
-        "Keep the log at the format of this level; 6 allows a return to 0.4.0. 0 for the newest.",
+        "Keep the log at the format of this level, to be able to go back. 0 for the newest.",
     ),
     (
         "log-bytes-in-memory",

@@ -14,12 +14,12 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import DeleteReply, TxnOp
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.events import EventType, LifecycleEvent
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.unknown_fields import decode_as
 
 
 class Subscription(msgspec.Struct, frozen=True):
@@ -107,10 +107,7 @@ async def read_subscriptions(client: KeyStore, places: KeyLayout) -> dict[str, S
 
 def decode_subscription(kv: KeyValue) -> Subscription | None:
     """Return a stored subscription; None if it is unreadable."""
-    try:
-        return msgspec.json.decode(kv.value, type=Subscription)
-    except UNREADABLE:
-        return None
+    return decode_as(kv.value, Subscription)
 
 
 def _keys(places: KeyLayout, handler: str) -> dict[EventType, bytes]:

@@ -16,7 +16,6 @@ from coord.aliases import from_data
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import refuse_namesakes
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.gates.conditions import (
     Arrived,
     Condition,
@@ -35,6 +34,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.checks import TIME_MS_MAX, check_types, check_whole
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.unknown_fields import Rewritten, decode_as
 
 ALLOWED = (*(each for each in get_args(StoreLeaf) if each is not RunDone), Signal, Time)
 NOTE_CHARS_MAX = 1000
@@ -72,7 +72,7 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         as_seconds(self, "timeout")
 
 
-class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
+class GateState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a gate.
 
     Attributes:
@@ -206,10 +206,7 @@ def encode(value: Gate | GateState | GateEvent) -> bytes:
 
 def decode(value: bytes, kind: type[V]) -> V | None:
     """Return a decoded value; None if it is not of this type."""
-    try:
-        return msgspec.json.decode(value, type=kind)
-    except UNREADABLE:
-        return None
+    return decode_as(value, kind)
 
 
 def parse_condition(text: str | bytes) -> Condition:

@@ -36,6 +36,7 @@ class GateKind(Kind[Gate]):
     """The definitions of the gates of one space; `keep` is as for `GateStore.set`."""
 
     name = "gate"
+    stored_as = Gate
 
     def __init__(
         self, client: KeyStore, places: KeyLayout, timer: Timer, keep: bool | None = None

@@ -44,7 +44,7 @@ AGAIN_MS = 60_000  # then it tries again what a role or an old version has preve
 REPORT_MS_MIN = 20
 REPORT_MS_MAX = 500
 SEE_LEDGER = b'{"drops":0,"at_unix_ms":%d}' % 2**53
-"""Replaces a bucket that lacks a producer's tokens. To 0.4.0, it is empty whenever it is read."""
+"""Replaces a bucket that lacks a producer's tokens, and tells stewards to read the ledger."""
 _NOT_POSSIBLE = (ErrorCode.PERMISSION_DENIED, ErrorCode.MEMBERS_TOO_OLD, ErrorCode.MALFORMED)
 _Number = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
 

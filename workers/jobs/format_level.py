@@ -8,8 +8,7 @@ before it:
    struct, as ``since: ClassVar[int] = 2``. A field at its default needs no level.
    Whoever stores a record awaits `FormatLevel.check`. For a new key or a new meaning, await
    `require`; where the old format can serve meanwhile, ask `is_reached`.
-2. No record is rewritten by a program that knows only a part of it. Structs that are read, changed
-   and stored again have ``forbid_unknown_fields``.
+2. No program drops a field that it does not know; see `unknown_fields`.
 
 A worker announces its levels under ``feature/level-N/WORKER``, in the transaction and under the
 lease of its registry entry. The space has a level if that has as many keys as the registry.

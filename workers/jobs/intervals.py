@@ -14,11 +14,11 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
+from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 
 PAGE_RUNS = 256
 StartedId: TypeAlias = JobId | Any
@@ -34,7 +34,7 @@ class Cause(Enum):
     BACKFILL = "backfill"  #: for a past due time, on request
 
 
-class Interval(msgspec.Struct, frozen=True, omit_defaults=True):
+class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """An interval that a schedule owes, or has started a run for.
 
     Attributes:
@@ -82,7 +82,7 @@ class Fired:
     firing: Interval
 
 
-_decoder = msgspec.json.Decoder(Interval)
+_decoder = Decoder(Interval)
 
 
 def started_id(text: str) -> StartedId:
@@ -97,9 +97,7 @@ def started_id(text: str) -> StartedId:
 def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
     """Return the firing in a key under the prefix of one schedule; None if it is unreadable."""
     number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
-    try:
-        interval = _decoder.decode(kv.value)
-    except UNREADABLE:
+    if (interval := _decoder.decode(kv.value)) is None:
         return None
     return Fired(int(number, 16), started_id(job_id), interval)
 

@@ -14,10 +14,10 @@ import msgspec
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.states import State
+from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 
 PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4
@@ -101,7 +101,7 @@ def rank(priority: object) -> str:
     return str(PRIORITY_MAX - priority)
 
 
-class Backoff(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
+class Backoff(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
     """The waits between attempts: base * factor ** (n - 1) after attempt n, at most `max`.
 
     `jitter` is the random fraction of the wait: with 0.2, it is 80 % to 100 % of the full time.
@@ -139,7 +139,7 @@ def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:
     return max(0, round(full_ms * (1 - jitter * draw())))
 
 
-class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
+class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """A failed attempt: where, when, why, and the end of its output."""
 
     number: int
@@ -162,7 +162,7 @@ class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
     note: str = ""
 
 
-class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
+class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
     """A job as enqueued, with its failed attempts.
 
     Attributes:
@@ -369,9 +369,8 @@ Ending = JobOutcome  # its former name
 
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
-_from_json = msgspec.json.Decoder(Job)
-_from_msgpack = msgspec.msgpack.Decoder(Job)
-_ending_from_json = msgspec.json.Decoder(JobOutcome)
+_jobs = Decoder(Job)
+_endings = Decoder(JobOutcome)
 _STARTS = {
     state: _json.encode(JobOutcome(state, "")).partition(b",")[0]  # the state comes first
     for state in (State.DONE, State.CANCELLED, State.EXPIRED)
@@ -398,10 +397,7 @@ def encode_job(job: Job) -> bytes:
 
 def decode_job(value: bytes) -> Job | None:
     """Return a decoded job; None if the value is not one."""
-    try:
-        return (_from_json if value[:1] == b"{" else _from_msgpack).decode(value)
-    except UNREADABLE:
-        return None
+    return _jobs.decode(value)
 
 
 def own_args(args: dict[str, object]) -> dict[str, object]:
@@ -501,7 +497,4 @@ def ending_prefix(states: Set[State]) -> bytes:
 
 def decode_ending(value: bytes) -> JobOutcome | None:
     """Return a decoded ending; None if the value is not one."""
-    try:
-        return _ending_from_json.decode(value)
-    except UNREADABLE:
-        return None
+    return _endings.decode(value)

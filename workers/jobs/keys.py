@@ -14,7 +14,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     queue/Q/limit              name of the limit that all jobs of the queue are under
     queue/Q/wanted             the steward admits no job until a worker has room
     queue/Q/idle               written by a worker that has room then, under its lease
-    queue/Q/idle/, free/, handed/   how workers of 0.4.0 wait for jobs, under their leases
+    queue/Q/idle/, free/, handed/   only for `coord.workers.retired`
     queue/Q/wanted/KIND        what a worker needs to run this kind of left jobs   value: Wanted
     queue/Q/left/KIND/jobs/ITEM   entry of a left job, which is parked
     queue/Q/left/KIND/taken/WORKER/ITEM   the same entry, claimed by a worker that can run the job
@@ -127,11 +127,11 @@ class QueueKeys:
     stalled: bytes = _under("wanted")
     """The steward's question whether a worker has room for the jobs under limits."""
     room: bytes = _under("idle")
-    """A worker's answer. It lies between `held` and `idle`, where stewards of 0.4.0 watch too."""
+    """A worker's answer. It lies between `held` and `idle`; one watch sees it and claims."""
     idle: bytes = _under("idle/")
-    """The line of idle workers of 0.4.0."""
+    """The line of idle workers in `coord.workers.retired`."""
     free: bytes = _under("free/")
-    """Free slots of idle workers of 0.4.0: free/WORKER/SLOT."""
+    """Their free slots: free/WORKER/SLOT."""
     handed: bytes = _under("handed/")
     """Notes about jobs handed over to them: handed/WORKER/ITEM."""
     wanted: bytes = _under("wanted/")
@@ -498,7 +498,7 @@ class KeyLayout:
 
     @property
     def invitation(self) -> bytes:
-        """The key by which a steward lets producers admit jobs; roles of 0.4.0 can read it."""
+        """The key by which a steward lets producers admit jobs; their roles can read it."""
         return self.features + b"@steward"
 
     def feature(self, name: str) -> bytes:

@@ -14,13 +14,13 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import short_headline
+from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 
 PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
 ERROR_CHARS_MAX = 200
@@ -33,7 +33,7 @@ RunStatus: TypeAlias = Literal[
 ]
 
 
-class RunInfo(msgspec.Struct, frozen=True, omit_defaults=True):
+class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """What one run of a schedule or pipeline is for. It is the same in all its jobs and attempts.
 
     Attributes:
@@ -104,7 +104,7 @@ _STATUSES: dict[State, RunStatus] = {
     State.CANCELLED: "cancelled",
     State.EXPIRED: "expired",
 }
-_decoder = msgspec.json.Decoder(RunInfo)
+_decoder = Decoder(RunInfo)
 
 
 def local_time(unix_ms: int, zone: str) -> datetime:
@@ -139,10 +139,7 @@ def run_of(job: Job) -> RunInfo | None:
     """Return the run that a job belongs to; None if there is none."""
     if RUN not in job.headers:
         return None
-    try:
-        return _decoder.decode(job.headers[RUN])
-    except UNREADABLE:
-        return None
+    return _decoder.decode(job.headers[RUN].encode(errors="replace"))
 
 
 def run_headers(run: RunInfo | None) -> dict[str, str]:

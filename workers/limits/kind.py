@@ -16,6 +16,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import Move
 from coord.workers.limits.rule import (
     Limit,
+    SignedLimit,
     check_rule,
     check_rule_name,
     decode_rule,
@@ -34,6 +35,7 @@ class LimitKind(Kind[Limit]):
     """The rules of the limits of one space."""
 
     name: ClassVar[str] = "limit"
+    stored_as: ClassVar[type[Limit]] = SignedLimit
     client: KeyStore
     places: KeyLayout
 

@@ -7,7 +7,7 @@ time, so that sum is never less than what the bucket lacks.
 
 The steward takes these tokens from its bucket when it hears of them. Later it settles the ledger:
 it replaces the keys that it has heard of with a new balance. Until then the key of the bucket says
-SEE_LEDGER, so that a steward of 0.4.0, which knows no ledger, does not spend the tokens again.
+SEE_LEDGER; any other bucket includes the keys of its ledger.
 """
 
 from collections.abc import Iterable

@@ -32,7 +32,7 @@ class LimitMirror:
         revision: all changes up to this revision are known.
         metered: the limits whose bucket or ledger may be out of date, each with whether a producer
             has taken tokens; cleared by the reader.
-        without_ledger: the limits whose bucket a steward of 0.4.0 has stored, with its revision.
+        without_ledger: the limits whose bucket has no balance in a ledger, with its revision.
     """
 
     def __init__(self, client: JobClient, places: KeyLayout, revision: int) -> None:

@@ -13,14 +13,12 @@ from enum import IntEnum, auto
 import structlog
 from attrs import frozen
 
-from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.transitions import Move, revoke
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.queue_access import QueueAccess
@@ -125,15 +123,12 @@ class Revoker:
 
     async def _check_queue(self, queue: str, since_ms: dict[Ticket, int]) -> list[str]:
         at = self._term.places.queue(queue)
-        counting = [ops.get(place, prefix=True, count_only=True) for place in (at.ready, at.idle)]
-        reply = await self._term.client.txn(success=counting)
-        ready, idle = range_replies(reply)
+        ready = await self._term.client.get(at.ready, prefix=True, count_only=True)
         rivals = self._rivals(queue, self._contended[queue]) if ready.count else {}
         found = await self._ready(list(rivals))
         barred = dict.fromkeys(filter(self._must_not_start, found))
         timed = (each for each in found if rivals[each.ticket] > _Rival.RELEASED)
-        # An idle worker is about to claim them, and would not be seen to ask for them again.
-        unclaimed = [] if idle.count else [each for each in timed if each not in barred]
+        unclaimed = [each for each in timed if each not in barred]
         now_unix_ms = self._timer.now_unix_ms()
         timeout_ms = self._timeouts_ms.pop(queue, CLAIM_TIMEOUT_MS)
         late = []
@@ -142,7 +137,7 @@ class Revoker:
             self._unclaimed_since_ms[each.ticket] = first_ms
             late += [each] if now_unix_ms - first_ms >= timeout_ms else []
         if any(rivals[each.ticket] is _Rival.OTHER_QUEUE for each in late):
-            self._queues.stall(queue, reply.revision)
+            self._queues.stall(queue, ready.revision)
             timeout_ms = min(2 * timeout_ms, CLAIM_TIMEOUT_MS_MAX)
         if found and timeout_ms > CLAIM_TIMEOUT_MS:
             self._timeouts_ms[queue] = timeout_ms

@@ -141,7 +141,7 @@ def queue_of(limit: str) -> str | None:
     return limit.removeprefix(QUEUE) if limit.startswith(QUEUE) else None
 
 
-class _Kept(Limit, frozen=True, omit_defaults=True):
+class SignedLimit(Limit, frozen=True, omit_defaults=True):
     """A rule as stored, with the user who set it."""
 
     set_user: str = ""
@@ -149,13 +149,15 @@ class _Kept(Limit, frozen=True, omit_defaults=True):
 
 _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(Limit)
-_kept_decoder = msgspec.json.Decoder(_Kept)
+_kept_decoder = msgspec.json.Decoder(SignedLimit)
 
 
 def encode_rule(rule: Limit, user: str = "") -> bytes:
     """Return a rule as stored, with the user who sets it, if any."""
     return _encoder.encode(
-        _Kept(rule.concurrency, rule.rate, rule.period_ms, rule.burst, rule.cost, set_user=user)
+        SignedLimit(
+            rule.concurrency, rule.rate, rule.period_ms, rule.burst, rule.cost, set_user=user
+        )
     )
 
 

@@ -21,6 +21,7 @@ class QuotaKind(Kind[Quota]):
     """The quotas of one space."""
 
     name: ClassVar[str] = "quota"
+    stored_as: ClassVar[type[Quota]] = Quota
     client: KeyStore
     places: KeyLayout
 

@@ -20,6 +20,7 @@ class Kind(ABC, Generic[T]):
     """How the definitions of one kind are stored, taken apart and written."""
 
     name: ClassVar[str]
+    stored_as: ClassVar[type[msgspec.Struct]]
     untold: ClassVar[frozenset[str]] = frozenset()
     """Switches that are no difference worth telling."""
     switches: ClassVar[frozenset[str]] = frozenset()

@@ -27,6 +27,7 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.unknown_fields import check_known
 from coord.workers.reconcile.kind import (
     WITH_CONFLICTS,
     Definition,
@@ -200,6 +201,8 @@ class Reconciler:
         compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]
         move = Move((), ())
         if planned.change.action != "keep":
+            if (kv := kvs[keys[0]]) and planned.value is not None:
+                check_known(kv.value, kind.stored_as, f"{kind.name} {name!r}")
             move = await kind.write(name, stored, planned.value, definition.by, definition.why)
         steps = list(move.ops)
         if has_record and planned.record != record:

@@ -14,6 +14,7 @@ from typing import Literal
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
+from coord.workers.jobs.unknown_fields import Rewritten
 
 EXCLUDED_MAX = 1_000
 GAPS_MAX = 100
@@ -23,7 +24,7 @@ _DAYS = (date(HOLIDAY_YEARS.stop, 1, 1) - _FIRST_DAY).days
 _SATURDAY = 5
 
 
-class Gap(msgspec.Struct, frozen=True):
+class Gap(Rewritten, msgspec.Struct, frozen=True):
     """A period without due times, with both its ends: a skip, or a pause until a time."""
 
     kind: Literal["skip", "pause"]

@@ -33,6 +33,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.unknown_fields import check_known
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.firing import edit_skip_event
@@ -222,6 +223,8 @@ class EditContext:
                 edited_unix_ms=now,
                 edited_user=signed.user,
             )
+            if spec:
+                check_known(spec.value, Schedule, f"schedule {name!r}")
             check_schedule(new)
         before = decode_state(kept.value, old.rule if old else None) if kept else None
         if signed.what == "skip" and old and new and before:

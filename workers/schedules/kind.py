@@ -34,6 +34,7 @@ class ScheduleKind(Kind[Schedule]):
     """The fields of a schedule are its settings, with one for each argument: "args.to"."""
 
     name: ClassVar[str] = "schedule"
+    stored_as: ClassVar[type[Schedule]] = Schedule
     switches: ClassVar[frozenset[str]] = frozenset({"paused", "gaps"})
     untold: ClassVar[frozenset[str]] = frozenset({"gaps"})
     desk: EditContext

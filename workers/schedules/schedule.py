@@ -16,7 +16,6 @@ import msgspec
 from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.intervals import Cause as Cause
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.intervals import StartedId as StartedId
@@ -24,6 +23,7 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.relative_time import relative_text
 from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.jobs.unknown_fields import Rewritten, decode_as
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.calendar import Calendar
@@ -38,7 +38,7 @@ NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for inv
 # --- rules ----------------------------------------------------------------------------------------
 
 
-class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
+class Cron(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
     """Due when the local time in `zone` matches a cron line.
 
     Attributes:
@@ -57,7 +57,9 @@ class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
         return f"Cron(line={self.line!r}, zone={self.zone!r}{calendar})"
 
 
-class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every", metaclass=AliasedMeta):
+class Every(
+    Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="every", metaclass=AliasedMeta
+):
     """Due at `anchor_unix_ms` and every `interval_ms` after it, regardless of daylight saving time.
 
     The anchor is independent of when the schedule was created, so edits do not move the due times.
@@ -82,7 +84,7 @@ class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every", metacl
         ) -> None: ...
 
 
-class Once(msgspec.Struct, frozen=True, omit_defaults=True, tag="once"):
+class Once(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag="once"):
     """Due at a single time, if `calendar` includes its day in `zone`."""
 
     at_unix_ms: int
@@ -145,7 +147,7 @@ class CatchUp(Enum):
     LATEST = "latest"  #: only the latest
 
 
-class Schedule(msgspec.Struct, frozen=True, omit_defaults=True, metaclass=AliasedMeta):
+class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metaclass=AliasedMeta):
     """A schedule.
 
     Attributes:
@@ -303,7 +305,7 @@ def _as_fields(name: str, given: dict[str, Any]) -> dict[str, Any]:
 # --- records of what a schedule has done ----------------------------------------------------------
 
 
-class Owed(msgspec.Struct, frozen=True, omit_defaults=True):
+class Owed(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """An interval that waits for its run, and those of `rule` after it up to `last_unix_ms`."""
 
     first: Interval
@@ -311,7 +313,7 @@ class Owed(msgspec.Struct, frozen=True, omit_defaults=True):
     rule: Rule | None = None
 
 
-class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
+class ScheduleState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a schedule's due times. It remains when the schedule is removed.
 
     Attributes:
@@ -357,7 +359,7 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.holder is not None and self.holder.is_for_the_past
 
 
-class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
+class Backfill(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """Past due times to fire again: those after `after_unix_ms`, up to `until_unix_ms`.
 
     Attributes:
@@ -451,19 +453,6 @@ T = TypeVar(
 
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
-_DECODERS: dict[type, tuple[Any, Any]] = {
-    kind: (msgspec.json.Decoder(kind), msgspec.msgpack.Decoder(kind))
-    for kind in (
-        Schedule,
-        Edit,
-        ScheduleState,
-        Interval,
-        Backfill,
-        Deadline,
-        MissedDeadline,
-        RunOutcome,
-    )
-}
 
 
 def encode(kept: Kept) -> bytes:
@@ -493,12 +482,7 @@ def rule_header(rule: Rule) -> str:
 
 def decode(value: bytes, kind: type[T]) -> T | None:
     """Return a decoded value; None if it is not of this type."""
-    as_json, as_msgpack = _DECODERS[kind]
-    try:
-        found: T = (as_json if value[:1] == b"{" else as_msgpack).decode(value)
-    except UNREADABLE:
-        return None
-    return found
+    return decode_as(value, kind)
 
 
 def _args(kept: Kept) -> object:

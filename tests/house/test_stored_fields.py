@@ -1,0 +1,96 @@
+"""Every stored field of the job framework has a format level, and no rewrite drops a newer one.
+
+python -m tests.house.test_stored_fields   # prints the fields, to record those of a release
+"""
+
+import importlib
+from pathlib import Path
+from typing import Annotated, ClassVar, get_args
+
+import msgspec
+import pytest
+
+from coord.workers.gates.gate import GateState
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL, Since, since
+from coord.workers.pipelines.run import Run
+from coord.workers.schedules.schedule import Backfill, Schedule, ScheduleState
+
+ROOT = Path(__file__).resolve().parents[2]
+OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.5.0/stored-fields.txt"
+NOT_STORED = (
+    # Between a worker and its children, which have one version.
+    "child_protocol", "flows.messages", "worker",
+    # Shown to people, or returned to programs.
+    "console", "views", "pipelines.explanation", "pipelines.job_explanation",
+    "pipelines.retry_plan", "gates.evaluation", "jobs.new_job", "jobs.enqueue", "testing",
+)  # fmt: skip
+"""Packages, modules and structs below `coord.workers`."""
+REWRITTEN = (Job, Schedule, ScheduleState, Backfill, Run, GateState)
+NOT_YET = (Run,)
+
+
+def is_stored(path):
+    return not f"{path}.".startswith(tuple(f"{each}." for each in NOT_STORED))
+
+
+def stored_structs():
+    """Yield each struct with a name that stays when it moves within its package."""
+    for file in sorted((ROOT / "workers").rglob("[!_]*.py")):
+        path = ".".join(file.relative_to(ROOT / "workers").with_suffix("").parts)
+        if is_stored(path) and "\nclass " in file.read_text():
+            module = importlib.import_module(f"coord.workers.{path}")
+            for name, kind in vars(module).items():
+                is_own = isinstance(kind, msgspec.StructMeta) and kind.__module__ == module.__name__
+                if is_own and kind.__name__ == name and is_stored(f"{path}.{name}"):
+                    yield f"{path.partition('.')[0]}.{name}", kind
+
+
+def without_level(structs, recorded):
+    levels = range(OLDEST_LEVEL + 1, NEWEST_LEVEL + 1)
+    return [
+        f"{name}.{field.name}"
+        for name, kind in structs
+        for field in msgspec.structs.fields(kind)
+        if f"{name}.{field.name}" not in recorded
+        and (since(field.type) or getattr(kind, "since", None)) not in levels
+    ]
+
+
+def structs_in(annotation):
+    if isinstance(annotation, msgspec.StructMeta):
+        yield annotation
+        if annotation.__struct_config__.tag not in ("any", "all"):  # these contain themselves
+            for field in msgspec.structs.fields(annotation):
+                yield from structs_in(field.type)
+    for each in get_args(annotation):
+        yield from structs_in(each)
+
+
+def test_every_stored_field_names_its_level():
+    missing = without_level(stored_structs(), set(OF_THE_OLDEST_LEVEL.read_text().split()))
+    assert missing == [], "annotate them with Since, or add their struct to NOT_STORED"
+
+
+def test_a_field_without_a_level_is_found():
+    class Grown(msgspec.Struct):
+        old: int = 0
+        marked: Annotated[int, Since(NEWEST_LEVEL)] = 0
+        forgotten: int = 0
+        too_new: Annotated[int, Since(NEWEST_LEVEL + 1)] = 0
+
+    class New(msgspec.Struct):
+        since: ClassVar[int] = NEWEST_LEVEL
+        part: int = 0
+
+    assert without_level([("G", Grown), ("N", New)], {"G.old"}) == ["G.forgotten", "G.too_new"]
+
+
+@pytest.mark.parametrize("record", [each for each in REWRITTEN if each not in NOT_YET])
+def test_all_parts_of_a_rewritten_record_keep_or_refuse_unknown_fields(record):
+    parts = structs_in(record)
+    assert [each for each in parts if not each.__struct_config__.forbid_unknown_fields] == []
+
+
+if __name__ == "__main__":
+    print("\n".join(sorted(set(without_level(stored_structs(), ())))))  # noqa: T201

@@ -1,0 +1,99 @@
+"""What a newer release has stored survives a rewrite by this one, or the rewrite is refused."""
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from coord.errors import Refused
+from coord.testing.local import LocalCluster, in_loop
+from coord.workers import App, Kit, Limit, LimitStore
+from coord.workers.jobs.job import Attempt, Job, decode_ending, decode_job, encode_job
+from coord.workers.manifest.store import ManifestStore
+
+NEWER_JOB = {
+    "name": "f",
+    "retry_window_ms": 5,
+    "backoff": {"base_ms": 7, "curve": ["a", 1]},
+    "history": [{"number": 1, "cause": "x"}, {"number": 2, "cause": "y", "name of host": "h"}],
+}
+app = App()
+
+
+@app.job(max_attempts=2)
+def flaky() -> None:
+    raise OSError
+
+
+@pytest.fixture
+def kit():
+    with Kit(app) as kit:
+        yield kit
+
+
+def add_field(kit, key, *path):
+    (kv,) = kit.client.get(key, prefix=True).kvs
+    part = whole = msgspec.json.decode(kv.value)
+    for name in path:
+        part = part[name]
+    part["newer"] = 5
+    kit.client.put(kv.key, msgspec.json.encode(whole))
+
+
+def values(kit, key):
+    return b"".join(kv.value for kv in kit.client.get(key, prefix=True).kvs)
+
+
+@pytest.mark.parametrize(
+    ("form", "args"), [(msgspec.json, {"a": {"name": 1}}), (msgspec.msgpack, {"a": b"\0"})]
+)
+def test_a_changed_job_keeps_unknown_fields_at_every_depth(form, args):
+    stored = NEWER_JOB | {"args": args}
+    job = decode_job(form.encode(stored))
+    assert isinstance(job, Job)
+    assert (job.backoff.base_ms, job.args) == (7, args)
+    changed = replace(job, snoozes=3, history=(*job.history[1:], Attempt(3, "z")))
+    history = [NEWER_JOB["history"][1], {"number": 3, "cause": "z"}]
+    assert form.decode(encode_job(changed)) == stored | {"snoozes": 3, "history": history}
+
+
+@pytest.mark.parametrize("value", [b'{"newer":1}', b'{"name":5,"newer":1}', b"[1]", b"{", b""])
+def test_what_is_wrong_in_another_way_stays_unreadable(value):
+    assert decode_job(value) is None
+
+
+def test_an_ending_of_a_newer_release_is_read():
+    ending = decode_ending(msgspec.json.encode(NEWER_JOB | {"state": "done", "result": [1]}))
+    assert ending is not None
+    assert (bytes(ending.result), ending.history[1].cause) == (b"[1]", "y")
+
+
+def test_a_job_keeps_them_through_its_attempts_and_its_replay(kit):
+    handle, at = flaky.enqueue(), app.places.queue("default")
+    add_field(kit, at.ready)
+    kit.advance(60)
+    assert handle.status().state.value == "dead"
+    app.jobs.replay(handle.id)
+    assert b'"newer":5' in values(kit, at.ready)
+
+
+def test_a_schedule_keeps_them_in_its_state_and_refuses_an_edit_that_would_drop_them(kit):
+    app.schedule("s", "0 1 * * *", flaky.call())
+    spec, state = b"coord/schedule/spec/s", b"coord/schedule/state/s"
+    add_field(kit, state)
+    app.schedules.pause("s")
+    assert b'"newer":5' in values(kit, state)
+    add_field(kit, spec, "rule")
+    with pytest.raises(Refused, match="schedule 's' has the field `newer` of a newer version"):
+        app.schedules.edit("s", cron="0 2 * * *")
+    assert app.schedules.get("s").schedule.rule.line == "0 1 * * *"
+
+
+@in_loop
+async def test_a_declaration_that_would_drop_them_is_refused():
+    client = LocalCluster().client()
+    store, limits = ManifestStore(client), LimitStore(client)
+    await store.apply("shop", [limits.definition("disk", Limit(concurrency=1))])
+    await client.put(app.places.rule("disk"), b'{"concurrency":1,"set_user":"a","newer":5}')
+    await store.apply("shop", [limits.definition("disk", Limit(concurrency=1))])
+    with pytest.raises(Refused, match="limit 'disk' has the field `newer`"):
+        await store.apply("shop", [limits.definition("disk", Limit(concurrency=2))])
