@@ -58,7 +58,7 @@ def without_level(structs, recorded):
 
 
 def structs_in(annotation):
-    if isinstance(annotation, msgspec.StructMeta):
+    if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
         yield annotation
         if annotation.__struct_config__.tag not in ("any", "all"):  # these contain themselves
             for field in msgspec.structs.fields(annotation):

@@ -17,7 +17,7 @@ from coord.errors import Refused
 from coord.recipes.parts.decoding import UNREADABLE
 
 T = TypeVar("T")
-_type_info = functools.cache(inspect.type_info)
+_type_info: Callable[[type], inspect.Type] = functools.cache(inspect.type_info)
 
 
 # Forbidding them is how the decoder notices unknown fields at no cost to other records.

@@ -1,16 +1,20 @@
 """What a newer release has stored survives a rewrite by this one, or the rewrite is refused."""
 
+from typing import Any
+
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers import App, Kit, Limit, LimitStore
+from coord.workers import App, Kit, Limit
+from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.job import Attempt, Job, decode_ending, decode_job, encode_job
+from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 
-NEWER_JOB = {
+NEWER_JOB: dict[str, Any] = {
     "name": "f",
     "retry_window_ms": 5,
     "backoff": {"base_ms": 7, "curve": ["a", 1]},
@@ -85,15 +89,15 @@ def test_a_schedule_keeps_them_in_its_state_and_refuses_an_edit_that_would_drop_
     add_field(kit, spec, "rule")
     with pytest.raises(Refused, match="schedule 's' has the field `newer` of a newer version"):
         app.schedules.edit("s", cron="0 2 * * *")
-    assert app.schedules.get("s").schedule.rule.line == "0 1 * * *"
+    assert b'"line":"0 1 * * *","newer":5' in values(kit, spec)
 
 
 @in_loop
 async def test_a_declaration_that_would_drop_them_is_refused():
     client = LocalCluster().client()
-    store, limits = ManifestStore(client), LimitStore(client)
-    await store.apply("shop", [limits.definition("disk", Limit(concurrency=1))])
+    store = ManifestStore(JobStore(client), Catalog())
+    await store.apply("shop", [store.limits.definition("disk", Limit(concurrency=1))])
     await client.put(app.places.rule("disk"), b'{"concurrency":1,"set_user":"a","newer":5}')
-    await store.apply("shop", [limits.definition("disk", Limit(concurrency=1))])
+    await store.apply("shop", [store.limits.definition("disk", Limit(concurrency=1))])
     with pytest.raises(Refused, match="limit 'disk' has the field `newer`"):
-        await store.apply("shop", [limits.definition("disk", Limit(concurrency=2))])
+        await store.apply("shop", [store.limits.definition("disk", Limit(concurrency=2))])
