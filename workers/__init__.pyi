@@ -10,6 +10,7 @@ from coord.workers.app.context import NoRetry as NoRetry
 from coord.workers.app.context import Retry as Retry
 from coord.workers.app.context import Skip as Skip
 from coord.workers.app.context import Snooze as Snooze
+from coord.workers.app.context import Suspension as Suspension
 from coord.workers.app.context import current_job as current_job
 from coord.workers.app.handle import AsyncJobHandle as AsyncJobHandle
 from coord.workers.app.handle import JobHandle as JobHandle
@@ -17,6 +18,7 @@ from coord.workers.app.handle import JobResult as JobResult
 from coord.workers.app.hooks import EndedJob as EndedJob
 from coord.workers.app.hooks import Hooks as Hooks
 from coord.workers.app.hooks import Loss as Loss
+from coord.workers.app.hooks import RunningStep as RunningStep
 from coord.workers.app.hooks import process_index as process_index
 from coord.workers.app.json_form import as_json as as_json
 from coord.workers.app.log_fields import JobLogFields as JobLogFields

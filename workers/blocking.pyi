@@ -80,11 +80,11 @@ class FlowStore:
     def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:
         """Set the result of a step or a wait, and let the job continue."""
     def resolve(
-        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ...
+        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ...
     ) -> None:
         """Decide about the call at which a job is suspended, and let the job continue."""
     def resolve_all(
-        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ...
+        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ...
     ) -> int:
         """Decide like `resolve`, also for all jobs of the function that have the same cause."""
     def suspended(self, queue: str = ...) -> list[SuspendedGroup]:

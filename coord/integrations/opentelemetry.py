@@ -12,8 +12,8 @@ from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from coord.version import VERSION
 from coord.workers.app.call import Call, Sending
-from coord.workers.app.context import Context
-from coord.workers.app.hooks import Hooks, Loss
+from coord.workers.app.context import Context, Suspension
+from coord.workers.app.hooks import Hooks, Loss, RunningStep
 from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job, JobId
 
@@ -26,7 +26,7 @@ Attributes = dict[str, Any]
 
 
 class OpenTelemetry(Hooks):
-    """A span for each enqueuing and each attempt, and their metrics."""
+    """A span for each enqueuing, and each attempt of a job or a step, and their metrics."""
 
     def __init__(
         self,
@@ -93,12 +93,29 @@ class OpenTelemetry(Hooks):
         except BaseException as error:
             if context.is_failure(error):
                 common |= _failed(span, error)
+            elif isinstance(error, Suspension):
+                common |= {"error.type": "suspended"}
+                span.set_attribute("error.type", "suspended")
+                span.set_status(StatusCode.ERROR, error.cause)
             raise
         finally:
             self._consumed.add(1, common)
             self._run_times.record(time.perf_counter() - began_s, common)
             otel_context.detach(token)
             span.end()
+
+    @contextmanager
+    def around_step(self, context: Context, step: RunningStep) -> Iterator[None]:
+        """See Hooks."""
+        own = {"coord.step.name": step.name, "coord.step.attempt": context.attempt}
+        span = self._tracer.start_span(f"step {step.label}", attributes=own)  # type: ignore[arg-type]
+        with trace.use_span(span, True, record_exception=False, set_status_on_exception=False):
+            try:
+                yield
+            except Exception as error:
+                if context.is_failure(error):
+                    _failed(span, error)
+                raise
 
     def after_loss(self, loss: Loss) -> None:
         """See Hooks. The span of the attempt has died with it, so this one stands for it."""

@@ -18,8 +18,8 @@ from sentry_sdk.utils import current_stacktrace, event_from_exception
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.app.call import Call
-from coord.workers.app.context import Context, Retry
-from coord.workers.app.hooks import EndedJob, Hooks, Loss
+from coord.workers.app.context import Context, Retry, Suspension
+from coord.workers.app.hooks import EndedJob, Hooks, Loss, RunningStep
 from coord.workers.errors import SoftLimitExceeded
 from coord.workers.jobs.encoded import described, described_args
 from coord.workers.jobs.headers import SCHEDULE_RULE, trace_id_of
@@ -42,7 +42,10 @@ _PLUMBING = ("coord.", "asgiref.", "asyncio.", "concurrent.", "contextlib.", "dj
 
 
 class Sentry(Hooks):
-    """Sends one event for each dead job, with its name, queue, id and attempt as tags."""
+    """Sends one event for each dead or suspended job, and each step that has failed for good.
+
+    The name, queue, id and attempt of the job are its tags.
+    """
 
     def __init__(
         self,
@@ -89,7 +92,24 @@ class Sentry(Hooks):
                 if context.is_failure(error):
                     self._report(context, scope, error)
                     raise
+                if isinstance(error, Suspension) and error.is_new:
+                    _report_suspension(context, scope, error)
                 steering = error  # a snooze or a stop must not mark the span as failed
+        if steering is not None:
+            raise steering
+
+    @contextmanager
+    def around_step(self, context: Context, step: RunningStep) -> Iterator[None]:
+        """See Hooks."""
+        steering = None
+        with _step_span(step):
+            try:
+                yield
+            except BaseException as error:
+                if context.is_failure(error):
+                    self._report_step(context, step, error)
+                    raise
+                steering = error
         if steering is not None:
             raise steering
 
@@ -117,11 +137,25 @@ class Sentry(Hooks):
         finally:
             sentry_sdk.flush(_FLUSH_S)
 
-    def _report(self, context: Context, scope: Any, error: BaseException) -> None:
+    def _is_wanted(self, context: Context, error: BaseException) -> bool:
         is_bare_retry = isinstance(error, Retry) and not (
             error.cause or error.__cause__ or error.__context__
         )
-        if not (context.is_fatal(error) or (self._every_attempt and not is_bare_retry)):
+        return context.is_fatal(error) or (self._every_attempt and not is_bare_retry)
+
+    def _report_step(self, context: Context, step: RunningStep, error: BaseException) -> None:
+        is_repeated = context.attempt > context.max_attempts  # by a function that is suspended
+        if not self._is_wanted(context, error) or (is_repeated and not self._every_attempt):
+            return
+        if self._expected or not context.is_expected(error):
+            with sentry_sdk.new_scope() as scope:
+                scope.set_tag("coord.step.name", step.name)
+                scope.set_tag("coord.step.attempt", str(context.attempt))
+                _capture(error)
+            context.reported_by.add(f"{__name__} {type(error).__name__}")
+
+    def _report(self, context: Context, scope: Any, error: BaseException) -> None:
+        if not self._is_wanted(context, error):
             return
         if self._expected or not context.is_expected(error):
             if isinstance(error, SoftLimitExceeded):  # it strikes at any line
@@ -189,6 +223,23 @@ def _span(job_id: JobId, job: Job) -> AbstractContextManager[Any]:
         data["sentry.op"] = "queue.process"
         span = sentry_sdk.start_span(name=job.name, attributes=data, parent_span=None)
     return span
+
+
+def _step_span(step: RunningStep) -> AbstractContextManager[Any]:
+    given: dict[str, Any] = (
+        {"op": "step"} if _IS_VERSION_2 else {"attributes": {"sentry.op": "step"}}
+    )
+    span: AbstractContextManager[Any] = sentry_sdk.start_span(name=step.label, **given)
+    return span
+
+
+def _report_suspension(context: Context, scope: Any, suspension: Suspension) -> None:
+    scope.set_tag("coord.job.suspended", "true")
+    if (error := suspension.__cause__) is None:
+        scope.fingerprint = ["coord", suspension.cause, context.name]
+        sentry_sdk.capture_message(f"job {context.name} is suspended: {suspension.cause}", "error")
+    elif f"{__name__} {getattr(error, 'kind', type(error).__name__)}" not in context.reported_by:
+        _capture(error)  # unless its step has just reported it
 
 
 def _without_plumbing_variables(event: dict[str, Any], hint: object) -> dict[str, Any]:

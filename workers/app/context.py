@@ -82,6 +82,20 @@ class Snooze(Exception):
         self.after_ms = after_ms
 
 
+class Suspension(Snooze):
+    """How hooks see a durable function that is suspended; its `__cause__` is the error, if any.
+
+    Attributes:
+        cause: the reason with its line, in words that all jobs with this reason share.
+        is_new: False if the run before was suspended for the same cause.
+    """
+
+    def __init__(self, cause: str, *, after: Duration, is_new: bool) -> None:
+        super().__init__(after=after)
+        self.cause = cause
+        self.is_new = is_new
+
+
 class Skip(Exception):
     """There is nothing to do: the job is done, without a result and without its spawned jobs.
 
@@ -468,6 +482,8 @@ class Declaration:
     is_lenient: bool = False
     validated: Callable[[], Sequence[str]] = tuple
     """Returns the parameters whose types run code when a value is made."""
+    undo_for: tuple[type[BaseException], ...] | None = None
+    function: Callable[..., object] | None = None
 
 
 def refuse_in_body(what: str) -> None:

@@ -70,6 +70,19 @@ class EndedJob:
     reported_by: frozenset[str]
 
 
+@frozen
+class RunningStep:
+    """A step or an undo of a durable function.
+
+    Attributes:
+        name: that of its record, such as "charge#2".
+        label: that of its function, or its `key`: "charge".
+    """
+
+    name: str
+    label: str
+
+
 class Hooks:
     """A hook that does nothing; override the methods you need."""
 
@@ -113,6 +126,17 @@ class Hooks:
         Both kinds work for both kinds of function. An async one runs in the task of an async
         function, and for any other in the application's own thread. An exception counts as one of
         the job.
+        """
+        return nullcontext()
+
+    def around_step(
+        self, context: Context, step: RunningStep
+    ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
+        """Return a context manager for one attempt of a step, within `around_run`.
+
+        Meanwhile `attempt`, `max_attempts`, `is_failure`, `is_fatal` and `is_expected` of the
+        context tell about the step. An exception counts as one of the step. A replay skips
+        recorded steps without calling this.
         """
         return nullcontext()
 
@@ -221,6 +245,12 @@ def _blocking(
 def seeing_calls(hooks: Iterable[Hooks]) -> list[Hooks]:
     """Return the hooks that override `before_enqueue`."""
     return [each for each in hooks if type(each).before_enqueue is not Hooks.before_enqueue]
+
+
+def seeing_steps(hooks: Iterable[Any]) -> list[Hooks]:
+    """Return the hooks that override `around_step`."""
+    unchanged = Hooks.around_step
+    return [e for e in hooks if getattr(type(e), "around_step", unchanged) is not unchanged]
 
 
 def handles_losses(hooks: Iterable[Hooks]) -> bool:

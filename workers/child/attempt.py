@@ -59,6 +59,7 @@ from coord.workers.child_protocol import (
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.facade.app import App
+from coord.workers.jobs.checkpoints import encode_position
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.headers import trace_id_of
@@ -80,7 +81,6 @@ REPORTS_APART_S = 0.02  # minimum interval; of more frequent reports only the la
 MESSAGE_CHARS_MAX = 2_000
 SPAWNED_MAX = 900  # a transaction has at most TXN_OPS_MAX operations, including the end of this job
 SPAWNED_BYTES_MAX = 600 * 1024  # likewise; each is sent twice: with and without a limit
-POSITION_BYTES_MAX = 4_000  # a pipe takes this in one piece, so an interruption cannot cut it
 _LINE_CHARS_MAX = 2000  # an exception message may contain large data
 _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
@@ -239,22 +239,12 @@ class JobContext:
         """Give the worker the position from which the next run continues.
 
         Raises:
-            Misuse: it is not JSON of at most POSITION_BYTES_MAX bytes, or the job has spawned
-                others; the last position remains.
+            Misuse: see `encode_position`; or the job has spawned others. The last position remains.
         """
         if self.spawned:
             detail = "a checkpoint after spawn would lose the spawned jobs; enqueue them instead"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
-        try:
-            encoded = _json.encode(position)
-            is_exact = msgspec.json.decode(encoded) == position
-        except (TypeError, ValueError):
-            is_exact = False
-        if not is_exact or len(encoded) > POSITION_BYTES_MAX:
-            detail = f"position {position!r:.100}: numbers, texts, lists and dicts"
-            detail += f" that take at most {POSITION_BYTES_MAX} bytes as JSON"
-            raise error_from(ErrorCode.INVALID_OPTION, detail)
-        self.position = encoded.decode()
+        self.position = encode_position(position)
         self._send(Checkpoint(self._run, self.position))
 
     @lazy

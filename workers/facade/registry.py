@@ -114,6 +114,7 @@ class Registry(Producer):
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
+        undo_for: Iterable[type[BaseException]] | None = None,
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         lenient: bool = False,
@@ -131,6 +132,7 @@ class Registry(Producer):
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
+        undo_for: Iterable[type[BaseException]] | None = None,
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         lenient: bool = False,
@@ -150,7 +152,9 @@ class Registry(Producer):
                 default and the only choice for `async def`.
             no_retry_for: exception types, including their subclasses, after which the job is not
                 retried, like after `NoRetry`.
-            suspend_for: exception types that, like NameError, mean a bug in the body of a durable
+            undo_for: the exception types with which a durable function fails and runs its undos.
+                Any other suspends it. With None, all do but those that mean a mistake in the code.
+            suspend_for: exception types that, like NameError, mean a mistake in a durable
                 function: it keeps its work and waits for a fixed release.
             version: the version of a durable function, from 1; see `Flow.version`.
             lenient: let a durable function run added calls and pass over removed ones although
@@ -170,6 +174,7 @@ class Registry(Producer):
         """
         given = JobOptions().changed(options)
         hopeless, bugs = _error_types(no_retry_for), _error_types(suspend_for, "suspend_for")
+        undoing = None if undo_for is None else _error_types(undo_for, "undo_for")
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             if isinstance(function, JobType):  # already a job function, under another name
@@ -179,14 +184,15 @@ class Registry(Producer):
             place = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
             number = version_of(job_name, function, signature, version)
-            if (bugs or lenient) and not number:
-                option = "suspend_for" if bugs else "lenient"
+            if (bugs or lenient or undoing is not None) and not number:
+                option = "suspend_for" if bugs else "lenient" if lenient else "undo_for"
                 detail = f"job {job_name}: only a durable function takes {option}"
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
             module = getattr(function, "__module__", "")
             declared = Declaration(
-                self, number, hopeless, self.codecs, bugs, module, lenient, signature.validated
-            )
+                self, number, hopeless, self.codecs, bugs, module, lenient, signature.validated,
+                undoing, function,
+            )  # fmt: skip
             run = conducted(function, declared) if number else function
             runnable = Runnable(
                 run_in=place,

@@ -7,6 +7,7 @@
     values, classes    values with their classes and codecs
     identity, digests  hashes of arguments
     loop               the iterators of `flow.loop`
+    reachable          the code that a function leads to, and the imports within it
     scheduler, tasks   the tasks of an async function: their order, and their cancellation
     asyncio_hooks      makes the tasks and timers of asyncio those of the function
     messages           what the child process asks of its worker

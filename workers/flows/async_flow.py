@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, get_args, overload
 
@@ -250,13 +251,31 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
             scheduler.reading -= is_read
 
     async def _invoke(self, invoke: Invoke) -> object:
-        step = invoke.step
-        call = partial(step.function, *step.args, **step.kwargs)
         with self._in_step(invoke):
-            result = call() if step.is_async else await self._in_thread(call)
-            if isinstance(result, Coroutine):
-                return await within_limit(result, step.options)
+            if not self._step_hooks:
+                return await self._call_step(invoke.step)
+            result = None  # if a hook suppresses an exception
+            async with AsyncExitStack() as around:
+                for each in self._around_step(invoke):
+                    if isinstance(each, AbstractContextManager):
+                        around.enter_context(each)
+                    else:
+                        await around.enter_async_context(each)
+                result = await self._call_step(invoke.step)
             return result
+
+    async def _call_step(self, step: Step) -> object:
+        call = partial(step.function, *step.args, **step.kwargs)
+        result = call() if step.is_async else await self._in_thread(call)
+        if isinstance(result, Coroutine):
+            return await within_limit(result, step.options)
+        return result
+
+    def _on_checkpoint(self, invoke: Invoke) -> None:
+        if asyncio._get_running_loop() is self._event_loop:
+            self._send_notices(invoke)
+        elif not invoke.is_over:
+            self._event_loop.call_soon_threadsafe(self._send_notices, invoke)
 
     async def _in_thread(self, call: Callable[[], object]) -> object:
         context, is_wanted = contextvars.copy_context(), True

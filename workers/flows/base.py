@@ -10,25 +10,36 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 
+import msgspec
 from attrs import evolve
 
 from coord.aliases import Duration
 from coord.workers.app.call import Call as JobCall
-from coord.workers.app.context import CancelSignal, Declaration, DurableContext, Linked, body_here
+from coord.workers.app.context import (
+    CancelSignal,
+    Declaration,
+    DurableContext,
+    Linked,
+    Snooze,
+    body_here,
+)
 from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult
+from coord.workers.app.hooks import RunningStep, seeing_steps
 from coord.workers.app.lazy import lazy
 from coord.workers.child_protocol import step_log
 from coord.workers.errors import UnknownJob
 from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Limit, Question, Request, encode
-from coord.workers.flows.records import Kind
+from coord.workers.flows.records import Kind, short_name
 from coord.workers.flows.replay.calls import Strand, is_added_here
 from coord.workers.flows.replay.effects import Effects, Execute, Invoke
+from coord.workers.flows.replay.failures import has_any
 from coord.workers.flows.replay.first import NO_DEFAULT, Choices, OnSignal
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
+from coord.workers.jobs.checkpoints import encode_position
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import check_signal_name
 from coord.workers.jobs.job import JobId
@@ -124,6 +135,38 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     attempts_max = max_attempts
 
+    def is_failure(self, error: BaseException | None) -> bool:
+        """See Context; in a step, it is about the attempt of that step."""
+        if _step_here.get() is None:
+            return super().is_failure(error)
+        return isinstance(error, Exception) and not isinstance(error, Snooze)
+
+    def is_fatal(self, error: BaseException | None) -> bool:
+        """See Context; in a step, whether no attempt of that step is left after this exception."""
+        if _step_here.get() is None or error is None:
+            return super().is_fatal(error)
+        return self.is_failure(error) and (self.is_last_attempt or self.is_expected(error))
+
+    def is_expected(self, error: BaseException) -> bool:
+        """See Context; in a step, its own `no_retry_for` counts too."""
+        step = _step_here.get()
+        own = step.step.options.no_retry_for if step else ()
+        return super().is_expected(error) or has_any(error, own)
+
+    @property
+    def position(self) -> Any:
+        """The last checkpoint, or None: in a step that of the step, else that of the job."""
+        step = _step_here.get()
+        return msgspec.json.decode(step.checkpoint or "null") if step else super().position
+
+    def checkpoint(self, position: object) -> None:
+        """See Context. In a step, the position is for the later attempts of that step alone."""
+        if (step := _step_here.get()) is None:
+            super().checkpoint(position)
+        else:
+            step.checkpoint = encode_position(position)
+            self._on_checkpoint(step)
+
     @property
     def cancelled(self) -> CancelSignal:
         """True once a running step is asked to end, as by a cancellation of the job.
@@ -211,7 +254,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
         Args:
             name: the name of the signal.
-            kind: the type of its value. Signals of another type are dropped, with a note.
+            kind: the type of its value. A signal of another type suspends the job.
             default: returned at the time limit, instead of raising.
             timeout: the time limit, which may be negative. Without any, it waits for ever.
             until: the time limit as a time, which may have passed.
@@ -331,7 +374,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         result. Replays do not set it again.
 
         Raises:
-            Misuse: the name is invalid, or the value cannot be kept in 256 KiB.
+            Misuse: the name is invalid; or the value cannot be kept in 256 KiB, which suspends.
         """
         self._replay.publisher.set_state(self._strand(), name, value)
 
@@ -372,9 +415,11 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         self._link = cast("Linked", self._running).link
         self._link.on_flow_message = on_flow_message
         self._replay = Replay(self._link, declared, self._timer, self.log)
-        self._replay.run.is_dry = getattr(self._link, "is_dry", False)
+        if getattr(self._link, "is_dry", False):
+            self._replay.run.is_dry, cast("Any", self._link).declared = True, declared
         self._numbers = itertools.count(1)
         self._emit_lock = threading.Lock()
+        self._step_hooks = seeing_steps(self._hooks)
 
     def _call(self, effects: Effects[Any]) -> Any:
         """Carry out a call and return its result; in an `async def`, return its awaitable."""
@@ -405,9 +450,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
     @contextmanager
     def _in_step(self, invoke: Invoke) -> Iterator[None]:
         """Tell the worker of a step in a `with` block, which may do anything but use its flow."""
-        for request in (invoke.started, invoke.limit):
-            if request is not None:
-                self._send(request)
+        self._send_notices(invoke)
         body, step, log = body_here.set(None), _step_here.set(invoke), step_log.set(invoke.log)
         try:
             yield
@@ -415,8 +458,22 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             step_log.reset(log)
             _step_here.reset(step)
             body_here.reset(body)
-            if invoke.limit is not None:
+            invoke.is_over = True
+            if invoke.step.options.hard_limit_ms and not invoke.step.is_async:
                 self._send(Limit(invoke.name))
+
+    def _around_step(self, invoke: Invoke) -> Iterator[Any]:
+        """Yield the context managers of the hooks for an attempt of a step."""
+        step = RunningStep(short_name(invoke.name), invoke.step.label)
+        return (each.around_step(self, step) for each in self._step_hooks)
+
+    def _on_checkpoint(self, invoke: Invoke) -> None:
+        """See to it that the worker learns of a checkpoint; called on the thread of its step."""
+        self._send_notices(invoke)
+
+    def _send_notices(self, invoke: Invoke) -> None:
+        for notice in () if invoke.is_over else invoke.notices(invoke.checkpoint):
+            self._send(notice)
 
     def _note_cancel(self, answer: Answer) -> None:
         if answer.cancel is not None and isinstance(self._cancelled, threading.Event):

@@ -11,7 +11,7 @@ from attrs import evolve, frozen
 
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
-from coord.workers.app.context import Snooze
+from coord.workers.app.context import Declaration, Snooze
 from coord.workers.app.runnable import Runnable
 from coord.workers.errors import BadArguments
 from coord.workers.flows import messages
@@ -64,6 +64,9 @@ class DryRun:
         self.on_flow_message: Callable[[bytes], None] | None = None
         self.guessed = ""
         """The added call that has returned None in place of its result."""
+        self.waits: list[tuple[str, Any, str]] = []
+        """The name, the type and the line of each signal that it has come to wait for."""
+        self.declared: Declaration | None = None
         self._stored, self._cancel = stored, cancel
         self._suspension: Record | None = None
 

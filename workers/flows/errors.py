@@ -19,6 +19,8 @@ class StepFailed(Exception):
         attempts: how often it was tried.
     """
 
+    _is_mistake = False
+
     def __init__(self, message: str, step: str = "", kind: str = "", attempts: int = 0) -> None:
         super().__init__(message)
         self.step = step
@@ -36,6 +38,13 @@ class StepFailed(Exception):
 
 class Suspended(BaseException):
     """Leaves a durable function that will continue later; nothing it does afterwards counts."""
+
+
+class Unkeepable(Misuse):
+    """A state cannot be stored. Like a mistake in the code, that suspends the function."""
+
+    def __init__(self, detail: str, code: ErrorCode | None = ErrorCode.INVALID_OPTION) -> None:
+        super().__init__(detail, code)
 
 
 class NotMendable(Refused):

@@ -3,14 +3,15 @@
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
+from contextlib import ExitStack, nullcontext
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, cast, overload
 
 from attrs import frozen
 
 from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration, body_here
 from coord.workers.app.handle import JobResult
+from coord.workers.app.hooks import as_blocking
 from coord.workers.flows.base import PLAIN, FlowBase, inspector_here, strand_here
 from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended, misuse
@@ -31,7 +32,7 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.first import Winner
-from coord.workers.flows.replay.steps import too_long
+from coord.workers.flows.replay.step_attempts import too_long
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
@@ -234,11 +235,14 @@ class Flow(FlowBase[None, Winner]):
             self._last_write = self._send(write)
 
     def _invoke(self, invoke: Invoke) -> object:
-        step = invoke.step
         with self._in_step(invoke):
-            result = step.function(*step.args, **step.kwargs)
-            if isinstance(result, Coroutine):
-                return asyncio.run(within_limit(result, step.options))
+            if not self._step_hooks:
+                return _call_step(invoke.step)
+            result = None  # if a hook suppresses an exception
+            with ExitStack() as around:
+                for each in self._around_step(invoke):
+                    around.enter_context(as_blocking(each, cast("Any", self.app).wait))
+                result = _call_step(invoke.step)
             return result
 
     def _on_flow_message(self, body: bytes) -> None:
@@ -261,6 +265,13 @@ class Flow(FlowBase[None, Winner]):
         if answer.refusal:
             raise Suspended
         return answer
+
+
+def _call_step(step: Step) -> object:
+    result = step.function(*step.args, **step.kwargs)
+    if isinstance(result, Coroutine):
+        return asyncio.run(within_limit(result, step.options))
+    return result
 
 
 async def within_limit(work: Coroutine[Any, Any, R], options: StepOptions) -> R:

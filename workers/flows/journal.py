@@ -4,7 +4,7 @@ import heapq
 
 import msgspec
 
-from coord.workers.flows.messages import Change, Edit, Write
+from coord.workers.flows.messages import Change, Edit, Failure, Write
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
     RECORDS_MAX,
@@ -32,6 +32,7 @@ class Journal:
         is_urgent: whether unsent changes must be sent now; others wait for the next write.
         has_progressed: whether this run has completed anything.
         acts: what people have done to the job.
+        failures: the failed attempts of steps that the next write reports.
         log_bytes: the size of the logs of its steps, which never make it full.
     """
 
@@ -41,6 +42,7 @@ class Journal:
         self.is_urgent = False
         self.is_held = True
         self.has_progressed = False
+        self.failures: list[Failure] = []
         self.log_bytes = 0
         self._unsent: dict[str, tuple[Change, ...]] = {}
         self._is_progress_unsent = False
@@ -90,8 +92,12 @@ class Journal:
         self.amend(name, record, *beside)
         self.is_urgent |= not is_lazy
         if record.is_final and record.kind not in (Kind.NOW, Kind.REMOVAL, Kind.ARGUMENTS):
-            self.has_progressed = self._is_progress_unsent = True
+            self.note_progress()
         return record
+
+    def note_progress(self) -> None:
+        """Have the next write count the attempts of the job anew."""
+        self.has_progressed = self._is_progress_unsent = True
 
     def amend(self, name: str, record: Record, *beside: Change) -> None:
         """Replace a record with the next write; it keeps its place in the order."""
@@ -135,7 +141,8 @@ class Journal:
             del self._unsent[name]
         is_progress, self._is_progress_unsent = self._is_progress_unsent, False
         self.is_urgent &= bool(self._unsent)
-        return Write(tuple(changes), is_progress)
+        failures, self.failures = self.failures, []
+        return Write(tuple(changes), is_progress, tuple(failures))
 
     def lines(self) -> tuple[JournalLine, ...]:
         """Return the last records and acts for people, oldest first."""

@@ -10,7 +10,7 @@ import msgspec
 
 from coord.workers.flows.records import Record
 from coord.workers.jobs.durable import Mark
-from coord.workers.jobs.job import JournalLine
+from coord.workers.jobs.job import Attempt, JournalLine
 
 APPEND_CHANGES_MAX = 200  # an Append takes no more items once it has reached one of these
 APPEND_BYTES_MAX = 64 * 1024
@@ -35,11 +35,21 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     value: bytes = b""
 
 
+class Failure(msgspec.Struct, frozen=True, array_like=True):
+    """A failed attempt of a step, for the worker's log; `due_unix_ms` is that of the next, or 0."""
+
+    step: str
+    attempt: int
+    cause: str
+    due_unix_ms: int
+
+
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Make changes in one transaction. With progress, the job's attempts are counted anew."""
 
     changes: tuple[Change, ...] = ()
     is_progress: bool = False
+    failures: tuple[Failure, ...] = ()
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=20):
@@ -93,15 +103,24 @@ class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Kill this process after a time and then write `failure`; 0 lifts the limit. No answer."""
+    """Kill this process after a time and then write `failure`; 0 lifts the limit. No answer.
+
+    If the step already has a limit, only its failure is replaced.
+    """
 
     name: str
     limit_ms: int = 0
     failure: Write = Write()
 
 
+class HasLevel(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Ask whether the space has a format level; the answer is `more`."""
+
+    level: int
+
+
 class StepStarted(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """A step with this record starts; see `running_steps`. No answer."""
+    """A step with this record starts, or has made a checkpoint; see `running_steps`. No answer."""
 
     name: str
     record: Record
@@ -115,12 +134,14 @@ class Sleep(msgspec.Struct, frozen=True, array_like=True):
         signals: a signal with one of these names.
         jobs: the end of all jobs in any of these lists.
         knows_cancel: whether a request to cancel it does not, because it has seen that.
+        failed_step: the last attempt of a step whose retry it waits for.
     """
 
     due_unix_ms: int = 0
     signals: tuple[str, ...] = ()
     jobs: tuple[tuple[str, ...], ...] = ()
     knows_cancel: bool = False
+    failed_step: Attempt | None = None
 
 
 class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -140,8 +161,9 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 Request = (
-    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | Limit | StepStarted | Leave
-)
+    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | HasLevel | Limit
+    | StepStarted | Leave
+)  # fmt: skip
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):

@@ -65,4 +65,4 @@ class PendingCall(Coroutine[Any, Any, R]):
         if is_discarded and (code, frame.f_lineno) == self._origin:
             self.close()
             line = line_text(code.co_filename, frame.f_lineno)
-            self._run.suspend_for_bug(TypeError(_MISSING_AWAIT), line)
+            self._run.suspend_for_error(TypeError(_MISSING_AWAIT), line)

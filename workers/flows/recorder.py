@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Protocol
 
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
@@ -36,6 +38,8 @@ from coord.workers.flows.messages import (
     Collect,
     Edit,
     Enqueue,
+    Failure,
+    HasLevel,
     Leave,
     Limit,
     Load,
@@ -60,6 +64,7 @@ from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.tracebacks import failure_fields
 
 UNDER_WAY_MAX = 2  # transactions; see the committer
 WRITES_MAX = 128  # in one transaction
@@ -69,6 +74,7 @@ PAGE_KEYS = 20_000
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 JOBS_AT_ONCE = 125  # per read
 CAUSE_CHARS_MAX = 2_000
+FAILED_STEP_BYTES = 64 * 1024  # the room that a job needs to name the error of a step
 CHILD_TTL_MS = 60_000  # for the ending of a child that keeps none, because its end must be seen
 LOST = "its claim was lost"
 
@@ -118,7 +124,7 @@ class Conduct:
     last_records: Sequence[TxnOp] = ()
     steps: RunningSteps | None = None
     writes: deque[_Writing] = Factory(deque)
-    limits: dict[str, asyncio.TimerHandle] = Factory(dict)
+    limits: dict[str, tuple[asyncio.TimerHandle, Write]] = Factory(dict)
     enqueuing: asyncio.Lock = Factory(asyncio.Lock)
 
 
@@ -189,7 +195,9 @@ class Recorder:
         request = question.request
         if question.number == 1:
             conduct.left = Leave()
+            conduct.limits.clear()
             self.end_steps(held)
+            _note_failed_step(held, None)
         if isinstance(request, Write):
             if conduct.steps is not None:
                 conduct.steps.on_write(request)
@@ -208,6 +216,7 @@ class Recorder:
             job = marked(held.job, question.mark)
             conduct.is_mark_unstored |= job is not held.job
             held.job = job
+            _note_failed_step(held, request.sleep)
         elif isinstance(request, Limit):
             self._limit(held, question.mark, request)
         else:
@@ -268,6 +277,8 @@ class Recorder:
     def _write(self, held: Held, mark: Mark, write: Write, then: Callable[[], None]) -> None:
         conduct = self.conduct(held)
         keys = conduct.keys
+        for failure in write.failures:
+            _log_failure(held, failure)
         steps = [_operation(keys, each) for each in write.changes]
         steps += [indexing(keys, e.value) for e in write.changes if e.name == RECORDS + SUSPENDED]
         writing = _Writing(_last_puts(steps), then)
@@ -387,18 +398,20 @@ class Recorder:
         def exceed() -> None:
             if held.run == run and conduct.left == Leave():
                 self.end_steps(held)
-                self._write(held, mark, limit.failure, _nothing)
+                self._write(held, mark, conduct.limits[limit.name][1], _nothing)
                 conduct.left = Leave(Sleep(self._store.site.timer.now_unix_ms()))
                 self._children.kill_for(held, f"a step exceeded its {limit.limit_ms} ms")
 
-        if clock := conduct.limits.pop(limit.name, None):
+        clock, _ = conduct.limits.pop(limit.name, (None, None))
+        if limit.limit_ms:
+            if clock is None:
+                clock = asyncio.get_running_loop().call_later(limit.limit_ms / 1000, exceed)
+                held.clocks.append(clock)
+            conduct.limits[limit.name] = clock, limit.failure
+        elif clock is not None:
             clock.cancel()
             with suppress(ValueError):
                 held.clocks.remove(clock)
-        if limit.limit_ms:
-            clock = asyncio.get_running_loop().call_later(limit.limit_ms / 1000, exceed)
-            conduct.limits[limit.name] = clock
-            held.clocks.append(clock)
 
     # --- other requests ---
 
@@ -417,6 +430,8 @@ class Recorder:
                 work = partial(self._enqueue, held, request)
             case Peek():
                 work = partial(self._peek, keys, request)
+            case HasLevel():
+                work = partial(self._has_level, request)
             case Collect():
                 work = partial(self._collect, keys, request)
             case _:
@@ -440,6 +455,9 @@ class Recorder:
             act = decode_act(kv.value)
             conduct.cancel = act.what if act else ""
         return Answer(0, _named(prefix, page.kvs), page.more)
+
+    async def _has_level(self, asked: HasLevel) -> Answer:
+        return Answer(0, more=await self._store.site.levels.is_reached(asked.level))
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
         prefix = keys.signals_named(peek.name)
@@ -557,6 +575,23 @@ class Recorder:
 
 def _log_outage(error: CoordError) -> None:
     log.warning("cluster unavailable", error=str(error))
+
+
+def _log_failure(held: Held, failure: Failure) -> None:
+    about: dict[str, object] = {"step": failure.step, "attempt": failure.attempt}
+    if failure.due_unix_ms:
+        again = datetime.fromtimestamp(failure.due_unix_ms / 1000, UTC)
+        about["again_at"] = again.isoformat(timespec="milliseconds")
+    about |= failure_fields(failure.cause)
+    log.warning("step failed", job=str(held.id), name=held.job.name, **about)
+
+
+def _note_failed_step(held: Held, sleep: Sleep | None) -> None:
+    """Let the verdict list a job among the errors if it sleeps until the retry of a step."""
+    has_room = len(held.kv.value) + FAILED_STEP_BYTES < VALUE_BYTES_MAX
+    failed = sleep.failed_step if sleep and has_room else None
+    if failed != held.job.failed_step:
+        held.job = replace(held.job, failed_step=failed)
 
 
 def _fence(held: Held) -> Compare:

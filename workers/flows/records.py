@@ -7,11 +7,13 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
+from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import JournalLine
+from coord.workers.jobs.stored_fields import Since
 from coord.workers.jobs.tracebacks import short_headline
 
 RECORDS_MAX = 100_000  # per job; each replay reads them all
@@ -30,6 +32,7 @@ POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
 UNKEPT_NOTE = "its result cannot be kept"
 SHARED_CRASH_NOTE = "its process has died with other jobs in it"
+LOST_KIND = "WorkerLost"  # the kind of error of an attempt whose end nobody has seen
 ENDINGS = "@ending."
 NOTHING = msgspec.msgpack.encode(None)
 
@@ -66,7 +69,7 @@ class Status(IntEnum):
     WAITING = 3  #: for its time, a signal, other jobs, or its next attempt
     PLANNED = 4  #: an undo that has not been needed
     ABANDONED = 5  #: the function itself cancelled its task
-    RUNNING = 6  #: a step that has taken a while, and had not ended when this was written
+    RUNNING = 6  #: a step that had begun, and not ended, when this was written
     CRASHED = 7  #: a step whose process has died; the next run counts the attempt
 
 
@@ -86,7 +89,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         error_kind: the name of the class of that exception.
         by: the user who sent the signal, or gave the result.
         note: what people should know about it.
-        is_fatal: whether its error ended the job; replaying the job then forgets it.
+        is_fatal: whether its error has ended or suspended the job; a retry then forgets it.
         arguments: a summary of the arguments of a step, for people; b"" if there is none.
         winner: the keyword that has won `flow.first`; while that waits, of its earliest time.
         function: the qualified name of a step's function; "" for other calls, and with a key.
@@ -104,6 +107,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         parts: a hash of each argument.
         alias: the name that it goes by since a person has given it to another call.
         cause: for a suspension, what all jobs share that are suspended for the same reason.
+        checkpoint: the last one of an unfinished step, as JSON.
+        is_mistake: whether a step has failed for good because of a mistake in the code.
     """
 
     kind: Kind
@@ -136,6 +141,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     parts: dict[str, bytes] = {}
     alias: str = ""
     cause: str = ""
+    # Version 0.5.0 reads a record without these two, and then behaves as it always has.
+    checkpoint: Annotated[str, Since(2)] = ""
+    is_mistake: Annotated[bool, Since(2)] = False
 
     @property
     def is_legacy(self) -> bool:

@@ -1,7 +1,7 @@
 """The steps that a durable function is running, as its worker knows them.
 
 A record before each step would double the writes. So the worker keeps it in memory, and writes it
-only if the step takes a while, or its process dies.
+only if the step takes a while, or its process dies. A checkpoint is a newer such record.
 """
 
 import asyncio
@@ -47,7 +47,12 @@ class RunningSteps:
         """End the run; return whether steps were recorded as ended by the given crash."""
         if self._timer is not None:
             self._timer.cancel()
-        steps = list(self._steps.values()) if crash else []
+        if not crash:
+            self._record(
+                [e for e in self._unwritten.values() if e.record.checkpoint], Status.RUNNING
+            )
+            return False
+        steps = list(self._steps.values())
         note = SHARED_CRASH_NOTE if is_shared else ""
         self._record(steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:], note=note)
         return bool(steps)

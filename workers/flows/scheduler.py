@@ -10,7 +10,7 @@ import heapq
 import itertools
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext, suppress
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, TypeVar
 
 from coord.recipes.parts.timer import Timer
@@ -18,7 +18,7 @@ from coord.recipes.parts.waits import until_set
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Race, Wait
-from coord.workers.flows.replay.failures import bug_in, is_expected
+from coord.workers.flows.replay.failures import is_expected, suspending_in
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.tasks import FlowTask, task_here
 
@@ -51,6 +51,7 @@ class Scheduler:
         self.replay = replay
         self._run = replay.run
         self._run.caller_knows_cancel = _caller_knows_cancel
+        self._run.outer_code = lambda: _outer_code(task_here.get())
         self._is_unwinding = self._has_failed = False
         self._threads: set[asyncio.Future[Any]] = set()
         self._hashes = itertools.count(int(replay.run.key("")[:12], 16))
@@ -95,10 +96,9 @@ class Scheduler:
             task.add_done_callback(asyncio.Task.exception)
         if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
             return
-        bug = bug_in(error, self._run.declared)
-        frames = (frame for each in task.ancestors() for frame in each.frames())
-        if bug is not None and not is_expected(bug, frames):
-            self._run.suspend_for_bug(bug)
+        found = suspending_in(error, self._run.declared)
+        if found is not None and not (self._run.gives_up or is_expected(found, _outer_code(task))):
+            self._run.suspend_for_error(found)
 
     def track(self, thread: asyncio.Future[Any]) -> None:
         """Let no undo overtake the thread of a step that has timed out."""
@@ -342,6 +342,11 @@ class Scheduler:
         self._tasks.clear()
         if self._patience is not None:
             self._patience.cancel()
+
+
+def _outer_code(task: FlowTask[Any] | None) -> list[CodeType]:
+    """Return the functions in which the tasks wait that have led to a task."""
+    return [frame.f_code for each in task.ancestors() for frame in each.frames()] if task else []
 
 
 def _caller_knows_cancel() -> bool:

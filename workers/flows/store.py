@@ -332,13 +332,15 @@ class FlowStore:
 
     @recorded("job", is_rare=True)
     async def resolve(
-        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ""
+        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ""
     ) -> None:
         """Decide about the call at which a job is suspended, and let the job continue.
 
         Args:
-            job_id: a job that is suspended because a record may or may not be that of a call.
-            choice: "same" gives the call that record; with "new", the call is made.
+            job_id: a job that is suspended until a person decides.
+            choice: if it has left its journal, "same" gives the call the record, and with "new"
+                the call is made. "again" begins a step again that is in doubt, and "drop" drops
+                a signal that cannot be read.
             by: who does it; by default, the user of the cluster or of this process.
 
         Raises:
@@ -349,7 +351,7 @@ class FlowStore:
 
     @recorded("job", is_rare=True)
     async def resolve_all(
-        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ""
+        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ""
     ) -> int:
         """Decide like `resolve`, also for all jobs of the function that have the same cause.
 

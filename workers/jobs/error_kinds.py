@@ -95,9 +95,11 @@ def without_entry(places: KeyLayout, job_id: JobId, job: Job, state: State) -> l
 
 
 def is_retrying(job: Job) -> bool:
-    """Tell whether a job that waits for a time does so after a failed attempt."""
-    return attempts.used(job) > 0 and bool(job.history)
+    """Tell whether a job that waits for a time does so after a failed attempt, or one of a step."""
+    return job.failed_step is not None or (attempts.used(job) > 0 and bool(job.history))
 
 
 def _last(job: Job) -> Attempt:
+    if job.failed_step is not None and not attempts.used(job):
+        return job.failed_step
     return job.history[-1] if job.history else _NO_ATTEMPT

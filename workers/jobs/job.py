@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
 
@@ -17,6 +17,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.states import State
+from coord.workers.jobs.stored_fields import Since
 from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 
 PRIORITY_MAX = 9
@@ -202,6 +203,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
             gate may need to know; else 0.
         costs: what its last admission took of each limit, as far as that is more than 1.
         report_within_ms: how long the report of its start may wait for its end, if it is metered.
+        failed_step: the last attempt of the step whose retry a durable function waits for.
     """
 
     name: str
@@ -243,6 +245,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     crashes: int = 0
     costs: dict[str, int] = {}
     report_within_ms: int = 0
+    failed_step: Annotated[Attempt | None, Since(2)] = None
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         soft_limit: Duration = ALIAS

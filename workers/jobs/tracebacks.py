@@ -43,6 +43,16 @@ def short_headline(cause: str, chars_max: int) -> str:
     return hide_url_secrets(headline(cause))[:chars_max]
 
 
+def failure_fields(cause: str) -> dict[str, str]:
+    """Return the fields that show a stored error: its headline, and all of it if that says more.
+
+    A log is read by more people than a job: what is encrypted stays so, and URLs lose passwords.
+    """
+    text = hide_url_secrets(described(cause)).strip("\n")
+    line = headline(text)
+    return {"cause": line} if line == text.strip() else {"cause": line, "exception": text}
+
+
 def origin(cause: str) -> str:
     """Return the file, function and statement of the last frame; "" without a traceback.
 

@@ -25,13 +25,14 @@ from coord.workers.flows.loop_syntax import loops_around, sources_of_call
 from coord.workers.flows.ordered_sets import SortedFrozenSet, SortedSet
 from coord.workers.flows.records import Kind, Status, short_name
 from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.step_attempts import StepAttempts
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.source import LIBRARIES, callers, calling_frame, line_text
 from coord.workers.flows.steps import closure_of
 from coord.workers.flows.tasks import FlowTask
 
 _CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
-_AROUND_STEPS = (StepCalls.step.__code__, StepCalls._with_mutation.__code__)  # before, after
+_AROUND_STEPS = (StepCalls.step.__code__, StepAttempts._with_mutation.__code__)  # before, after
 _PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
 _SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
 

@@ -28,11 +28,9 @@ from coord.monitoring.histogram import Histogram, doubling
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import LAST_WORDS_S, Echo
 from coord.process.terminal import escaped_for
-from coord.workers.jobs.encoded import described
 from coord.workers.jobs.headers import trace_id_of
-from coord.workers.jobs.secret_patterns import hide_url_secrets
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
+from coord.workers.jobs.tracebacks import failure_fields
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.held_job import (
     End,
@@ -221,16 +219,6 @@ def log_verdict(
         log.info("job put off", state=State.LATER.value, **about, again_at=again)
     elif verdict.interrupted is not None:
         log.warning("job interrupted", state=State.READY.value, **about)
-
-
-def failure_fields(cause: str) -> dict[str, str]:
-    """Return the fields that show a stored error: its headline, and all of it if that says more.
-
-    A log is read by more people than a job: what is encrypted stays so, and URLs lose passwords.
-    """
-    text = hide_url_secrets(described(cause)).strip("\n")
-    line = headline(text)
-    return {"cause": line} if line == text.strip() else {"cause": line, "exception": text}
 
 
 def _at(unix_ms: int) -> str:

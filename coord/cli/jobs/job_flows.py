@@ -176,7 +176,7 @@ async def answer(
 
 @click.command(name="resolve")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
-@click.argument("choice", type=click.Choice(["same", "new"]))
+@click.argument("choice", type=click.Choice(["same", "new", "again", "drop"]))
 @click.option(
     "--all", "alike", is_flag=True, help="Decide all jobs that are suspended for the same cause."
 )
@@ -187,7 +187,7 @@ async def resolve(
     store: JobStore,
     form: Format,
     job_id: JobId,
-    choice: Literal["same", "new"],
+    choice: Literal["same", "new", "again", "drop"],
     by: str,
     alike: bool,
 ) -> None:

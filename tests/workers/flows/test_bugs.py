@@ -40,7 +40,7 @@ def test_a_suspended_function_is_tried_again_by_itself(releases: Releases) -> No
 
 @pytest.mark.parametrize(
     "decision",
-    ["raise KeyError(7)", "raise ValueError", "raise NoRetry", "flow.step(len, 5)", "1 / 0"],
+    ["raise KeyError(7)", "raise ValueError", "raise NoRetry", "flow.step(open, '')", "1 / 0"],
 )
 def test_a_decision_undoes(releases: Releases, decision: str) -> None:
     releases.deploy(PAID + decision, max_attempts=1, no_retry_for=[ZeroDivisionError])

@@ -129,7 +129,8 @@ def test_signal_or_start_during_the_last_step_starts_a_successor(result_ttl: int
 def test_a_new_signal_does_not_overtake_those_to_be_forwarded() -> None:
     digests = Digests()
     with Kit(digests.app) as kit:
-        kit.client.put("coord/waker/0")  # a waker that is elected, and does nothing
+        lease = kit.client.grant(ttl=86_400).lease  # of a waker that is elected, and does nothing
+        kit.client.put(f"coord/waker/{lease:x}", lease=lease)
         digests.comment("a")
         digests.during_last_step = [lambda: digests.comment("b")]
         kit.advance(minutes=5)

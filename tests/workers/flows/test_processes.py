@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from coord.recipes.mirror import Mirror
 from coord.testing.local import in_loop
-from coord.workers import JobStore, State, working
+from coord.workers import FlowStore, JobStore, State, working
 from coord.workers.jobs.job import Job
 from tests.workers.flows.durable_app import AT_ONCE
 
@@ -64,7 +65,7 @@ async def test_a_body_that_kills_its_process_says_how_to_run_its_undos(
 
 
 @in_loop
-async def test_a_crash_among_other_jobs_counts_against_the_steps_and_gives_one_more_attempt(
+async def test_a_crash_among_other_jobs_neither_repeats_nor_undoes_a_single_attempt(
     app: str, store: JobStore, tmp_path: Path
 ) -> None:
     effects = tmp_path / "effects"
@@ -73,11 +74,12 @@ async def test_a_crash_among_other_jobs_counts_against_the_steps_and_gives_one_m
         args: dict[str, object] = {"path": str(effects), "order": order}
         job = Job("crashing_together", args, backoff=AT_ONCE, attempts_max=1)
         ids.append(await store.enqueue("default", job))
-    async with working(store.client, "tests.workers.flows.durable_app:app", slots=2):
-        for job_id in ids:
-            assert "failed after 2 attempts: ChildProcessError" in (await store.wait(job_id)).cause
-    found = effects.read_text().split()
-    assert found.count("printed") == 3
-    assert set(found) == {"printed", "refunded-1", "refunded-2"}
-    # The last crash can hit the other job's undo before that is recorded, so that it runs again.
-    assert len(found) <= 6
+    async with (
+        working(store.client, "tests.workers.flows.durable_app:app", slots=2),
+        Mirror(store.client, store.places.queue("default").suspended) as suspended,
+    ):
+        while len(suspended.keys) < len(ids):
+            await suspended.change()
+    (group,) = await FlowStore(store.client, store.places).suspended()
+    assert "is in doubt" in group.cause
+    assert effects.read_text().split() == ["printed"]

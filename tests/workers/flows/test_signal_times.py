@@ -125,7 +125,6 @@ def test_first_gets_all_signals_in_the_order_of_sending(shop: Shop, kit: Kit) ->
 
     handle = shop.durable(cart).enqueue()
     sent = [["add" if number % 3 else "remove", number] for number in range(10)]
-    handle.signal("add", "no number")
     for number, signal in enumerate(sent):
         handle.signal(*signal)
         if number > 6:

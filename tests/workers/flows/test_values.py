@@ -331,10 +331,10 @@ def test_the_note_on_a_refused_signal_does_not_quote_an_encrypted_value() -> Non
     def order(flow: Flow) -> None:
         flow.wait("answer", Literal["yes", "no"])
 
-    with Kit(app) as kit:
+    with Kit(app, check_flows=False) as kit:
         handle = order.enqueue()
         handle.signal("answer", "DE0212")
         kit.run()
-        note = app.flows.view(handle.id).records["0/@wait.answer#1"].note
-    assert "refused a signal" in note
+        note = app.flows.view(handle.id).records["@suspended"].note
+    assert "cannot be read" in note
     assert "DE0212" not in note

@@ -55,19 +55,6 @@ def test_an_uncaught_time_out_ends_the_job_and_a_retry_waits_again(shop: Shop, k
     assert handle.result() is True
 
 
-def test_a_signal_of_the_wrong_type_is_dropped_with_a_note(shop: Shop, kit: Kit) -> None:
-    async def listen(flow: Any) -> Any:
-        return await do(flow.wait("approved", bool))
-
-    handle = shop.durable(listen).enqueue()
-    handle.signal("approved", "yes", by="bob")
-    kit.run()
-    ((_, record),) = shop.app.flows.view(handle.id).waiting()
-    assert record.note == "refused a signal of bob: Expected `bool`, got `str`"
-    handle.signal("approved", False)
-    assert handle.result() is False
-
-
 def test_waking_does_not_move_the_end_of_a_sleep(shop: Shop, kit: Kit) -> None:
     async def rest(flow: Any) -> None:
         await do(flow.sleep(days=2))

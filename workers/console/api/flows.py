@@ -53,9 +53,9 @@ class StoredSignal(msgspec.Struct):
 
 
 class ChoiceBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Whether a call in doubt is the recorded one."""
+    """The decision about a suspended function: one of the `choices` of its journal."""
 
-    choice: Literal["same", "new"]
+    choice: Literal["same", "new", "again", "drop"]
     last_change: int | None = None
 
 

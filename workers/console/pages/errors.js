@@ -55,7 +55,12 @@ export function view({ groups, times, suspended }, { query }, tools) {
   ];
 }
 
-const CHOICES = { same: ["Keep the record", "get the recorded result"], new: ["Follow the code", "follow the code"] };
+const CHOICES = {
+  same: ["Keep the record", "get the recorded result"],
+  new: ["Follow the code", "follow the code"],
+  again: ["Run the step again", "run a step again that may have had its effect"],
+  drop: ["Drop the signal", "drop the signal"],
+};
 
 function suspendedCard(group, { refresh }) {
   const decide = (choice) =>

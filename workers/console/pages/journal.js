@@ -69,6 +69,8 @@ export function journal(job, query, refresh) {
         { class: "acts" },
         resolve("Same call", "same", "Give this call the recorded result?"),
         resolve("New call", "new", "Run this call as a new one?"),
+        resolve("Run again", "again", "Run this step again? It may already have had its effect."),
+        resolve("Drop the signal", "drop", "Drop this signal, and wait for the next?"),
         job.state === "later" && act("Wake now", "wake", {}, "Continue this function now?"),
       ),
     ),

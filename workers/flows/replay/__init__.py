@@ -5,6 +5,7 @@ Each call is a generator that yields effects and is sent their results. It does 
 
     lifecycle      Replay: loads the journal, owns the parts, and decides the outcome
     steps, timers, first, children, loops, compensation      one part for each kind of call
+    step_attempts  runs a step until it has a result, has failed for good, or needs a person
     signals        reads and consumes signals
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call

@@ -29,6 +29,7 @@ class Compensation:
         self.undos.append((call, step))
         run = self._run
         run.called.add(call.name)
+        run.has_work_to_lose = True
         if call.name not in run.journal.records:
             planned = call.new_record(Status.PLANNED, run.now_unix_ms())
             run.journal.keep(call.name, planned, is_lazy=True)

@@ -13,7 +13,15 @@ from msgspec.structs import replace
 
 from coord.workers.flows.identity import READ, differing
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.records import DETACHED, PASSED, RESOLUTIONS, Kind, Record, Status
+from coord.workers.flows.records import (
+    DETACHED,
+    LOST_KIND,
+    PASSED,
+    RESOLUTIONS,
+    Kind,
+    Record,
+    Status,
+)
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Strand
 from coord.workers.flows.replay.matching import (
@@ -55,6 +63,17 @@ class Divergence:
     resolution: str
     choices: tuple[str, ...]
     call: Call | None = None
+
+
+@frozen
+class Doubt:
+    """What only a person may allow, with `choice`; see `Run.suspend_for_fix` for the others."""
+
+    resolution: str
+    choice: str
+    line: str
+    cause: str
+    note: str
 
 
 def resolution_name(label: str, line: str, about: str) -> str:
@@ -135,10 +154,13 @@ class Rule:
 
     def _decided(self, strand: Strand, call: Call) -> Entry | None:
         """Return the record that an option or a person gives to a call that differs from it."""
-        if call.is_added or call.kind in _IDLE or not (self.decisions or call.strict is False):
+        if call.is_added or call.kind in _IDLE:
             return None
-        call.prefix = strand.prefix
-        call.following = next((e.name for e in self._matcher.ahead(strand) if self._is_open(e)), "")
+        following = next((e.name for e in self._matcher.ahead(strand) if self._is_open(e)), "")
+        is_unspent = following and _may_get_other_arguments(self._journal.records[following], call)
+        if not (self.decisions or call.strict is False or is_unspent):
+            return None
+        call.prefix, call.following = strand.prefix, following
         entry, call.following = self._candidate(call), ""
         if entry is None:
             return None
@@ -148,6 +170,13 @@ class Rule:
             if not record.note:
                 note = f"called with other arguments at {call.line}"
                 self._journal.amend(entry.name, replace(record, note=note))
+            return entry
+        is_next = entry.name == following and is_same_function(record.function, call.function)
+        if is_changed and is_next and _may_get_other_arguments(record, call):
+            fresh = replace(
+                self._rebound(strand, call, entry), status=Status.WAITING, checkpoint=""
+            )
+            self._journal.amend(entry.name, replace(fresh, is_fatal=False, types=b""))
             return entry
         decision = self._use(resolution_name(call.label, call.line, entry.label))
         is_old = record.is_legacy and legacy.was_declared_same(self.decisions, call)
@@ -193,6 +222,12 @@ class Rule:
     def _use(self, resolution: str) -> Record | None:
         if decision := self.decisions.get(resolution):
             self._used.add(resolution)
+        return decision
+
+    def take(self, resolution: str) -> Record | None:
+        """Return a decision, which is forgotten at once; None if there is none."""
+        if decision := self.decisions.pop(resolution, None):
+            self._journal.forget(resolution)
         return decision
 
     def _excuse(self, names: Iterable[str]) -> None:
@@ -317,6 +352,16 @@ class Rule:
         while self._used and (self._is_lenient or not self._matcher.due):
             self._journal.forget(name := self._used.pop())
             del self.decisions[name]
+
+
+def _may_get_other_arguments(record: Record, call: Call) -> bool:
+    """Tell whether all attempts of a step have failed, and the function has not gone on from that.
+
+    Not if it may have passed `flow.key` on: a service would take the new request for the old one.
+    """
+    is_open = record.is_fatal if record.is_final else record.status is Status.WAITING
+    has_failed = record.kind is Kind.STEP and record.attempts > 0 and is_open
+    return has_failed and not (record.error_kind == LOST_KIND or call.strict or call.may_read_key)
 
 
 def _has_other_key(record: Record, call: Call) -> bool:

@@ -9,6 +9,7 @@ from coord.workers.child_protocol import Tail
 from coord.workers.flows.messages import Limit, Request, StepStarted
 from coord.workers.flows.records import STEP_LOG_BYTES_MAX
 from coord.workers.flows.steps import Step
+from coord.workers.jobs.job import Attempt
 
 T = TypeVar("T")
 
@@ -89,6 +90,7 @@ class Wait:
     signals: tuple[str, ...] = ()
     jobs: tuple[tuple[str, ...], ...] = ()
     alarm: Alarm | None = None
+    failed_step: Attempt | None = None
 
 
 @define(eq=False)
@@ -98,21 +100,23 @@ class Invoke:
     Attributes:
         step: the step.
         name: the name of its record.
-        limit: to be sent before a step that cannot be cancelled at its time limit.
-        started: to be sent before it.
+        notices: returns what to send before it starts, and after each checkpoint.
         attempt, attempts_max: the number of this attempt, and of the last one.
         is_cleanup: whether it starts although the job is known to be cancelled, or has failed.
+        checkpoint: its last one, as JSON.
+        is_over: whether this attempt has ended; a thread may outlive it.
         log: receives what it prints and logs.
         emitted: how many items it has added to each stream.
     """
 
     step: Step
     name: str
-    limit: Limit | None
-    started: StepStarted | None
+    notices: Callable[[str], list[Limit | StepStarted]]
     attempt: int
     attempts_max: int
     is_cleanup: bool
+    checkpoint: str
+    is_over: bool = False
     log: Tail = Factory(lambda: Tail(STEP_LOG_BYTES_MAX))
     emitted: dict[str, int] = Factory(dict)
 

@@ -97,6 +97,9 @@ class First:
         self, call: Call, strand: Strand, choices: Choices, record: Record
     ) -> Effects[Record]:
         run = self._run
+        if run.is_dry:
+            link: Any = run.link
+            link.waits += [(each.name, each.kind, call.line) for each in choices.signals.values()]
         timer = min(choices.times, key=choices.times.__getitem__, default="")
         record = replace(record, winner=record.winner or timer)
         while not record.is_final:

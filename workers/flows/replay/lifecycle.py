@@ -10,18 +10,25 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import Declaration, Link, NoRetry, Snooze
 from coord.workers.errors import BadArguments
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Write
 from coord.workers.flows.ordered_sets import with_stable_sets
-from coord.workers.flows.records import ARGUMENTS, UNDOING, Kind, Record, Status, decode_record
+from coord.workers.flows.records import (
+    ARGUMENTS,
+    SUSPENDED,
+    UNDOING,
+    Kind,
+    Record,
+    Status,
+    decode_record,
+)
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.effects import FLUSH, Effects, T
-from coord.workers.flows.replay.failures import bug_in, cause_of, chain, has_any, leaves, origin_of
+from coord.workers.flows.replay.failures import cause_of, has_any, leaves, origin_of, suspending_in
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
 from coord.workers.flows.replay.publisher import Publisher
@@ -34,7 +41,6 @@ from coord.workers.flows.steps import BadValue
 from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.jobs.durable import ACTS, DEAD, NOTES, RECORDS, STREAM_ENDS, Mark, decode_act
 from coord.workers.jobs.job import JOURNAL_FORMAT
-from coord.workers.jobs.names import FLOW_GROUPS
 
 
 class Exit(Enum):
@@ -42,7 +48,7 @@ class Exit(Enum):
 
     RETURN = auto()
     RETRY = auto()  #: a failed attempt, or a Snooze
-    SUSPEND = auto()  #: a mistake in the code
+    SUSPEND = auto()  #: an error that must undo nothing
     FAIL = auto()
     CANCEL = auto()
 
@@ -65,12 +71,19 @@ class Replay:
     def load(self) -> Effects[None]:
         """Read the journal; if the job was dead, forget what has ended it."""
         after, was_dead, more = "", False, self.run.link.job.is_durable
+        unreadable: list[str] = []
         while more:
             page: Answer = yield Load(after)
             for after, value in page.found:
                 was_dead |= after == DEAD
-                self._restore(after, value)
+                if not self._restore(after, value):
+                    unreadable.append(after)
             more = page.more
+        if unreadable:
+            cause = "a record is unreadable"
+            note = f"{cause}: {unreadable[0]}. It may need a later version of coord"
+            self.run.suspend_for_fix("its journal", note, cause=cause)
+            raise Suspended
         if was_dead:
             yield from self._revive()
         self._start(Phase.FROZEN if UNDOING in self.run.journal.records else Phase.RUNNING)
@@ -81,7 +94,8 @@ class Replay:
         self.run.rule.restore()
         self.children.restore()
 
-    def _restore(self, key: str, value: bytes) -> None:
+    def _restore(self, key: str, value: bytes) -> bool:
+        """Take a stored key; return False if it is a record that cannot be read."""
         if key.startswith(ACTS) and (act := decode_act(value)):
             self.run.journal.acts.append(act.line)
         elif key.startswith(STREAM_ENDS):
@@ -89,8 +103,9 @@ class Replay:
         elif key.startswith(RECORDS):
             record = decode_record(value)
             if record is None:
-                self.run.stop(NoRetry(f"its {key} is unreadable; it may be of a later version"))
+                return False
             self.run.journal.restore(key.removeprefix(RECORDS), record)
+        return True
 
     def _revive(self) -> Effects[None]:
         journal = self.run.journal
@@ -103,11 +118,14 @@ class Replay:
             yield Write((journal.forget_all(""), notes, Change(Edit.FORGET_CHILDREN, ""), alive))
             return
         fatal = [each.order for each in journal.records.values() if each.is_fatal and not undoing]
+        was_dead = SUSPENDED not in journal.records
         for name, record in list(journal.records.items()):
             if record.kind is Kind.UNDO and record.status is Status.FAILED:
                 journal.amend(name, replace(record, status=Status.PLANNED))
             elif record.is_fatal and undoing is None:
                 journal.forget(name)
+            elif record.status in (Status.RUNNING, Status.CRASHED) and was_dead:
+                journal.amend(name, replace(record, status=Status.WAITING))  # a person has decided
             elif (
                 fatal
                 and record.order > min(fatal)
@@ -139,10 +157,9 @@ class Replay:
 
     def _classify(self, error: BaseException | None) -> Exit:
         run = self.run
-        if error is not None and self._is_mistake(error):
-            # A request to cancel is the way out if the data are at fault, and no fix will come.
-            is_given_up = run.must_cancel and not run.matcher.due
-            return Exit.CANCEL if is_given_up else Exit.SUSPEND
+        suspend = Exit.CANCEL if run.gives_up else Exit.SUSPEND
+        if error is not None and run.mistake_in(error) is not None:
+            return suspend
         if run.was_cancelled:
             return Exit.CANCEL
         if error is None:
@@ -150,16 +167,9 @@ class Replay:
         attempt = 1 if run.journal.has_progressed else run.link.attempt
         is_last = attempt >= run.link.job.attempts_max and not isinstance(error, Snooze)
         is_hopeless = has_any(error, (NoRetry, *run.declared.no_retry_for))
-        return Exit.FAIL if is_last or is_hopeless or self._is_recorded(error) else Exit.RETRY
-
-    def _is_mistake(self, error: BaseException) -> bool:
-        run = self.run
-        if bug_in(error, run.declared) is not None:
-            return True
-        # A refused call fails the job as usual, unless that would undo its work or its parent's.
-        is_refused = any(isinstance(e, Misuse) and not run.records_of(e) for e in leaves(error))
-        is_child = run.link.job.group.startswith(FLOW_GROUPS)
-        return is_refused and bool(self.compensation.undos or is_child or run.matcher.due)
+        if not (is_last or is_hopeless or self._is_recorded(error)):
+            return Exit.RETRY
+        return Exit.FAIL if suspending_in(error, run.declared) is None else suspend
 
     def _is_recorded(self, error: BaseException) -> bool:
         return all(map(self.run.records_of, leaves(error)))
@@ -208,7 +218,8 @@ class Replay:
         run = self.run
         if run.rule.has_doubts:
             ending = f"raises {type(error).__name__}" if error else "returns"
-            first = line_text(run.body.co_filename, run.body.co_firstlineno) if run.body else ""
+            code = getattr(run.declared.function, "__code__", run.body)
+            first = line_text(code.co_filename, code.co_firstlineno) if code else ""
             line = origin_of(error, run.declared) if error else first
             if found := run.rule.check(None, ending, line):
                 run.diverge(found, cause_of(error) if error else "")
@@ -238,16 +249,16 @@ class Replay:
 
     def _raise_unless_undone(self, how: Exit, error: BaseException) -> None:
         """Raise the outcome of a failure after which the job keeps its work."""
-        run, journal = self.run, self.run.journal
+        run = self.run
         if how is Exit.SUSPEND:
-            run.suspend_for_bug(bug_in(error, run.declared) or next(leaves(error)))
+            found = suspending_in(error, run.declared)
+            run.suspend_for_error(next(leaves(error)) if found is None else found)
             raise Suspended
         if how is Exit.FAIL:
             self.compensation.check_complete(cause_of(error))
             if self.compensation.undos:
                 return
-            for name in (name for each in chain(error) for name in run.records_of(each)):
-                journal.amend(name, replace(journal.records[name], is_fatal=True))
+            run.blame(error)
         for call in run.cleanups_after(error, "__cause__"):
             if call.kind is not Kind.UNDO and call.position > 0:
                 run.matcher.detach(call.name)

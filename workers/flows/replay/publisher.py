@@ -6,7 +6,7 @@ import msgspec
 
 from coord.workers.app.context import NoRetry
 from coord.workers.codecs.sealing import seal, unseal
-from coord.workers.flows.errors import misuse
+from coord.workers.flows.errors import Unkeepable
 from coord.workers.flows.messages import APPEND_BYTES_MAX, APPEND_CHANGES_MAX, Append, Change, Edit
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay.calls import Strand
@@ -92,7 +92,7 @@ def _packed(what: str, value: object) -> bytes:
     try:
         packed = encode_value(value)
     except BadValue as error:
-        raise misuse(f"{what} cannot be kept: {error}") from None
+        raise Unkeepable(f"{what} cannot be kept: {error}") from None
     if len(packed) > VALUE_BYTES_MAX:
-        raise misuse(f"{what} takes {len(packed)} bytes; {VALUE_BYTES_MAX} are allowed")
+        raise Unkeepable(f"{what} takes {len(packed)} bytes; {VALUE_BYTES_MAX} are allowed")
     return packed

@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
 from functools import cached_property
 from types import CodeType, FrameType, NoneType
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 
 from msgspec.structs import replace
 
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import checkable
-from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze
+from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze, Suspension
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
 from coord.workers.flows.digests import digest_of
@@ -23,6 +24,7 @@ from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.identity import Hasher, Parts
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import Answer, Change, Sleep
+from coord.workers.flows.reachable import import_ahead
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
     PASSED,
@@ -36,9 +38,18 @@ from coord.workers.flows.records import (
     short_name,
 )
 from coord.workers.flows.replay.calls import Call, Strand, is_added_here
-from coord.workers.flows.replay.divergence import Divergence, Rule, resolution_name
+from coord.workers.flows.replay.divergence import Divergence, Doubt, Rule, resolution_name
 from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Linger, Settled, T, Turn, Wait
-from coord.workers.flows.replay.failures import bug_in, chain, is_expected, origin_of
+from coord.workers.flows.replay.failures import (
+    bug_in,
+    cause_of,
+    chain,
+    is_expected,
+    kind_of,
+    leaves,
+    origin_of,
+    suspending_in,
+)
 from coord.workers.flows.replay.legacy import Draws
 from coord.workers.flows.replay.matching import Matcher, is_same
 from coord.workers.flows.source import (
@@ -48,11 +59,12 @@ from coord.workers.flows.source import (
     line_text,
     short_hash,
 )
-from coord.workers.flows.steps import encode_value, message_of, trace_of
+from coord.workers.flows.steps import BadValue, encode_value, message_of
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JOURNAL_FORMAT
+from coord.workers.jobs.names import FLOW_GROUPS
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000
@@ -93,6 +105,9 @@ class Run:
         spawns: how many jobs it has spawned.
         cleanups: the calls that were made while an exception was being handled.
         caller_knows_cancel: tells whether Cancelled has reached the calling task.
+        outer_code: returns the functions that wait for the calling task.
+        has_work_to_lose: whether its failure would start undos, its own or its parent's.
+        explain: is shown each divergence first, and may know its cause.
         on_call: is shown each call after it was matched.
         has_begun: whether the run has come to new work.
         unrecorded: the first call without a record that was frozen.
@@ -118,10 +133,13 @@ class Run:
         self.error: BaseException | None = None
         self.spawns = 0
         self.caller_knows_cancel: Callable[[], bool] = lambda: True
+        self.outer_code: Callable[[], Iterable[CodeType]] = tuple
+        self.has_work_to_lose = link.job.group.startswith(FLOW_GROUPS)
+        self.explain: Callable[[], None] | None = None
         self.warnings: list[str] = []
         self.cleanups: list[tuple[BaseException, Call]] = []
         self.on_call: Callable[[Strand, Call], None] | None = None
-        self._suspended_unix_ms = 0
+        self._last_suspension: Record | None = None
         self.has_begun = False
         self.unrecorded: Call | None = None
         self.early_calls = 0
@@ -151,6 +169,11 @@ class Run:
     def must_cancel(self) -> bool:
         """Whether waiting calls are to raise Cancelled now."""
         return self.cancel is not None and not self.was_cancelled and self.phase is Phase.RUNNING
+
+    @property
+    def gives_up(self) -> bool:
+        """Whether a request to cancel replaces a suspension: the way out if no fix will come."""
+        return self.must_cancel and not self.matcher.due
 
     def on_answer(self, answer: Answer) -> None:
         """Take the news that come with any answer of the worker."""
@@ -213,9 +236,9 @@ class Run:
     def match(self, strand: Strand, call: Call) -> Call:
         """Give a call the name of its record, and return it."""
         handled = sys.exception()
-        bug = None if handled is None else self._unexpected_bug(handled)
-        if bug is not None and self.matcher.find(strand, call) is None:
-            self.suspend_for_bug(bug)  # before `finally` or `except Exception` undoes anything
+        found = None if handled is None else self._unexpected(handled)
+        if found is not None and self.matcher.find(strand, call) is None and not self.gives_up:
+            self.suspend_for_error(found)  # before `finally` or `except Exception` undoes anything
             raise Suspended
         self.rule.match(strand, call)
         if handled is not None:
@@ -224,10 +247,18 @@ class Run:
             self.on_call(strand, call)
         return call
 
-    def _unexpected_bug(self, handled: BaseException) -> BaseException | None:
-        bug, trace = bug_in(handled, self.declared), handled.__traceback__
-        is_caught = bug is not None and is_expected(bug, callers(trace and trace.tb_frame))
-        return None if is_caught else bug
+    def _unexpected(self, handled: BaseException) -> BaseException | None:
+        found, trace = suspending_in(handled, self.declared), handled.__traceback__
+        codes = (frame.f_code for frame in callers(trace and trace.tb_frame))
+        return None if found is None or is_expected(found, codes) else found
+
+    def mistake_in(self, error: BaseException) -> BaseException | None:
+        """Return an exception, or the first of a group, if it means a mistake in the code."""
+        if (bug := bug_in(error, self.declared)) is not None:
+            return bug
+        # A refused call is an ordinary failure, unless that would cost work.
+        refused = (e for e in leaves(error) if isinstance(e, Misuse) and not self.records_of(e))
+        return next(refused, None) if self.has_work_to_lose or self.matcher.due else None
 
     def cleanups_after(self, error: BaseException | None, link: str) -> list[Call]:
         """Return the calls that have handled a cancellation, or an exception in a `chain`."""
@@ -241,8 +272,18 @@ class Run:
             said = f"{call.label} at {call.line} {problem}"
             self.diverge(Divergence(call.line, said, name, fix, resolution, (choice,)))
 
+    def decision(self, asked: Doubt) -> Record:
+        """Use up the decision of a person; without one, suspend the function to ask for it."""
+        if (decided := self.rule.take(asked.resolution)) is None:
+            choices = (asked.choice,)
+            self.suspend_for_fix(asked.line, asked.note, "", asked.resolution, choices, asked.cause)
+            raise Suspended
+        return decided
+
     def diverge(self, found: Divergence, trace: str = "") -> NoReturn:
         """Suspend the function because it has left its journal."""
+        if self.explain is not None:
+            self.explain()
         job, name = self.link.id, short_name(found.record)
         problem = (
             f"{found.problem}: see {name}, recorded at {self.journal.records[found.record].line}"
@@ -435,11 +476,23 @@ class Run:
         self.halt = self.halt or outcome
         raise Suspended
 
-    def value(self, call: Call, record: Record, kind: Any) -> Any:
-        """Return a recorded value; if this release cannot read it, leave the job to another."""
+    def value(self, call: Call, record: Record, kind: Any, source: object = None) -> Any:
+        """Return a recorded value; if this release cannot read it, leave the job to another.
+
+        `source` is the function that has made it, if that is not the durable one.
+        """
         if not (record.occurrence or record.by or record.types):
             kind = checkable(kind)  # as version 0.3.0 did, so that the function goes the same way
-        return self.read(call, record, lambda: self.values.decode(record.value, kind, record.shape))
+
+        def decode() -> Any:
+            try:
+                return self.values.decode(record.value, kind, record.shape)
+            except BadValue:  # its class may be of a module that only a skipped step imports
+                if not import_ahead((source, self.declared.function), self.declared.module):
+                    raise
+                return self.values.decode(record.value, kind, record.shape)
+
+        return self.read(call, record, decode)
 
     def read(self, call: Call, record: Record, decode: Callable[[], T]) -> T:
         """Return what `decode` makes of a record; see `value`."""
@@ -480,15 +533,24 @@ class Run:
 
     # --- halting ---
 
-    def suspend_for_bug(self, error: BaseException, line: str = "") -> None:
-        """Decide that the run ends, and that the job waits for a release without a mistake."""
-        line, trace = line or origin_of(error, self.declared), trace_of(error)
-        message = (
-            "" if self.values.hides_errors else ": " + " ".join(message_of(error).split())[:300]
+    def suspend_for_error(self, error: BaseException, line: str = "", advice: str = "") -> None:
+        """Decide that the run ends, and that the job waits until an error no longer occurs."""
+        if self.halt is not None:
+            return
+        line, job = line or origin_of(error, self.declared), self.link.id
+        said = " ".join(message_of(error).split())[:300]
+        cause, message = (
+            f"{kind_of(error)} at {line}",
+            "" if self.values.hides_errors else f": {said}",
         )
-        advice = "Deploy a fix, and it continues"
-        cause = f"{type(error).__name__} at {line}"
-        self.suspend_for_fix(line, f"{cause}{message}. {advice}", trace, cause=cause)
+        if self.records_of(error):
+            advice = f"After a fix, `coord job retry {job}` makes that call again"
+        advice = advice or "Deploy a fix, and it continues"
+        if self.declared.undo_for is not None and self.mistake_in(error) is None:
+            advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
+        self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
+        self.blame(error)
+        cast("BaseException", self.halt).__cause__ = error
 
     def suspend_for_fix(
         self,
@@ -515,8 +577,8 @@ class Run:
             self.journal.discard()
         self.clear_suspension()
         now_unix_ms = self.now_unix_ms()
-        is_same = self._suspended_unix_ms and not self.journal.has_progressed
-        since_unix_ms = self._suspended_unix_ms if is_same else now_unix_ms
+        last = None if self.journal.has_progressed else self._last_suspension
+        since_unix_ms = last.started_unix_ms if last else now_unix_ms
         after_ms = min(max((now_unix_ms - since_unix_ms) * 4, RECHECK_MS_MIN), RECHECK_MS_MAX)
         record = Record(
             Kind.SUSPENSION, Status.WAITING, 0, since_unix_ms, 0, line,
@@ -528,12 +590,24 @@ class Run:
         self.log.error("suspended: %s", f"{note}\n{trace}".strip())
         self.fault = note
         self.suspend([Wait(record.due_unix_ms)])
+        if self.wake_on is not None:  # else it is handed over
+            is_new = last is None or last.cause != record.cause
+            self.halt = Suspension(record.cause, after=after_ms / 1000, is_new=is_new)
 
     def clear_suspension(self) -> None:
         """Forget that an earlier run has waited for a fix."""
         if not self.fault and (record := self.journal.records.get(SUSPENDED)):
-            self._suspended_unix_ms = record.started_unix_ms
+            self._last_suspension = record
             self.journal.forget(SUSPENDED)
+            self._set_fatal([name for name, e in self.journal.records.items() if e.is_fatal], False)
+
+    def blame(self, error: BaseException) -> None:
+        """Mark the records that make each replay raise an error, so that a retry forgets them."""
+        self._set_fatal([name for each in chain(error) for name in self.records_of(each)], True)
+
+    def _set_fatal(self, names: Iterable[str], is_fatal: bool) -> None:
+        for name in names:
+            self.journal.amend(name, replace(self.journal.records[name], is_fatal=is_fatal))
 
     def suspend(self, waits: Iterable[Wait]) -> None:
         """Decide that the run ends, until the first of some waits is over."""
@@ -547,6 +621,7 @@ class Run:
             tuple(sorted({name for wait in waits for name in wait.signals})),
             tuple(jobs for wait in waits for jobs in wait.jobs),
             knows_cancel=self.cancel is not None,
+            failed_step=next((wait.failed_step for wait in waits if wait.failed_step), None),
         )
         after_ms = due_unix_ms - self.now_unix_ms() if due_unix_ms else TIME_MS_MAX
         self.halt = Snooze(min(max(after_ms, 0), TIME_MS_MAX))

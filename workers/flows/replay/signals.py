@@ -8,14 +8,16 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.app.arguments import runs_code
+from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import lacks_seal
 from coord.workers.flows.messages import Change, Edit, Peek
 from coord.workers.flows.records import Record, Status
 from coord.workers.flows.replay.calls import Call
+from coord.workers.flows.replay.divergence import Doubt, resolution_name
 from coord.workers.flows.replay.effects import Effects, Race
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import BadValue
-from coord.workers.flows.values import UNREADABLE_VALUE
+from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.durable import SentSignal, decode_signal
 
 
@@ -44,22 +46,23 @@ class Signals:
     def peek(self, name: str) -> Effects[Head | None]:
         """Return the next signal of a name, without consuming it; None if there is none."""
         for key, stored in (yield Peek(name, self._consumed.get(name, ""))).found:
-            return Head(name, key, decode_signal(stored) or SentSignal(b"", "somebody"))
+            return head_of(key, stored)
         return None
 
     def consume(self, call: Call, record: Record, head: Head, kind: Any, **fields: Any) -> Record:
         """End a wait with a signal, and return its record with `fields`.
 
-        The record still waits if another task has consumed the signal, or its type is wrong.
+        The record still waits if another task has consumed the signal, or a person has dropped it.
+        A signal that cannot be read suspends the function until a release can, or it is dropped.
         """
         if head.key <= self._consumed.get(head.name, ""):
             return record
-        self._consumed[head.name] = head.key
         run, signal, taking = self._run, head.signal, Change(Edit.TAKE_SIGNAL, head.key)
-        if fault := self._fault(signal, kind):
-            # A mistyped answer must not end the function, which may then undo its work.
-            note = f"refused a signal of {signal.by}: {fault}"
-            run.log.warning("%s %s", call, note)
+        fault = signal_fault(run.values, run.declared.codecs, signal, kind)
+        decided = fault and run.decision(doubt_about(run.link.id, head, call.line, fault))
+        self._consumed[head.name] = head.key
+        if decided:
+            note = f"{decided.by} has dropped a signal of {signal.by}: {fault}"
             return run.journal.keep(call.name, replace(record, note=note), taking)
         fields.update(value=signal.value, by=signal.by)
         if runs_code(kind) and not record.is_legacy:  # it need not be valid at a later replay
@@ -68,14 +71,32 @@ class Signals:
                 fields.update(value=value, types=shape)
         return run.finish(call, record, Status.DONE, taking, **fields)
 
-    def _fault(self, signal: SentSignal, kind: Any) -> str:
-        """Return why a signal is not of a type; "" if it is, or if this worker cannot tell."""
-        if lacks_seal(self._run.declared.codecs, signal.value):
-            return "the application requires encryption"
-        try:
-            self._run.values.decode(signal.value, kind)
-        except BadValue as error:
-            return self._run.values.reason(error)
-        except CoordError:  # it is recorded, and waits there for a worker that has its key
-            return ""
+
+def head_of(key: str, stored: bytes) -> Head:
+    """Return a stored signal."""
+    return Head(key.rpartition("/")[0], key, decode_signal(stored) or SentSignal(b"", "somebody"))
+
+
+def signal_fault(values: Values, codecs: Codecs | None, signal: SentSignal, kind: Any) -> str:
+    """Return why a signal is not of a type; "" if it is, or if this worker cannot tell."""
+    if not signal.value:
+        return "it is damaged"
+    if lacks_seal(codecs, signal.value):
+        return "the application requires encryption"
+    try:
+        values.decode(signal.value, kind)
+    except BadValue as error:
+        return values.reason(error)
+    except CoordError:  # it is recorded, and waits there for a worker that has its key
         return ""
+    return ""
+
+
+def doubt_about(job: str, head: Head, line: str, fault: str) -> Doubt:
+    """Return the question whether to drop a signal that cannot be read."""
+    cause = f"the signal {head.name!r} cannot be read at {line}"
+    note = (
+        f"{cause}: {fault}. It was sent by {head.signal.by}. Deploy code that reads it, or use "
+        f"`coord job resolve {job} drop` to wait for the next"
+    )
+    return Doubt(resolution_name("signal", "", head.key), "drop", line, cause, note)

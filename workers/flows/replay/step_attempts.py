@@ -1,0 +1,333 @@
+"""The attempts of a step, which are counted like those of a job.
+
+An attempt ends with a result, an error, a crash, or the loss of its worker. After the last one:
+
+    an error that must undo nothing    suspends the function, and each replay makes one more attempt
+    any other error, or a crash        fails the step
+    a lost worker                      suspends the function until a person decides
+
+A step with a single attempt is recorded before it begins, and only a person lets it begin again.
+"""
+
+import random
+from functools import partial
+from types import CodeType
+from typing import Any
+
+from msgspec.structs import replace
+
+from coord.workers.app.context import NoRetry, Retry, Snooze
+from coord.workers.child_protocol import Tail
+from coord.workers.codecs.codec import StorageUnavailable
+from coord.workers.flows.classes import SCALARS
+from coord.workers.flows.errors import StepFailed, Suspended, misuse
+from coord.workers.flows.identity import READ
+from coord.workers.flows.journal import putting
+from coord.workers.flows.messages import Failure, HasLevel, Limit, StepStarted, Write
+from coord.workers.flows.records import (
+    LOGS_BYTES_MAX,
+    LOST_KIND,
+    NOTHING,
+    SHARED_CRASH_NOTE,
+    STEP_LOG_BYTES_MAX,
+    UNKEPT_NOTE,
+    Kind,
+    Record,
+    Status,
+    short_name,
+)
+from coord.workers.flows.replay.calls import Call
+from coord.workers.flows.replay.divergence import Doubt, resolution_name
+from coord.workers.flows.replay.effects import BEGIN, Effects, Invoke, Wait
+from coord.workers.flows.replay.failures import has_any, is_expected, origin_of, suspending_in
+from coord.workers.flows.replay.run import Run
+from coord.workers.flows.source import callers, calling_frame
+from coord.workers.flows.steps import BadValue, Step, trace_of
+from coord.workers.flows.values import can_be_kept
+from coord.workers.jobs.job import Attempt, wait_ms
+from coord.workers.jobs.tracebacks import short_headline
+
+LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
+_IN_DOUBT = "it may have run in part or in full"
+
+
+class StepAttempts:
+    """Makes the attempts of the steps of one run.
+
+    Attributes:
+        mutating: the steps that have changed their arguments in this run.
+    """
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self.mutating: set[str] = set()
+
+    def make(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
+        """Return the final record of a step, after as many attempts as that takes."""
+        run = self._run
+        if call.kind is Kind.STEP and not can_be_kept(kind):
+            raise misuse(f"{call}: a {kind.__name__} cannot be kept; return a data class or an id")
+        if run.is_dry and (skipped := (yield from run.skip(call, record, kind))):
+            return skipped
+        record = replace(record, arguments=run.values.summarize(step.arguments))
+        if record.order:
+            record = yield from self._resume(call, step, record)
+        while not record.is_final:
+            # The key of a step goes by its name, which no other call may get after a crash.
+            is_noted = self._is_single(step) or (call.may_read_key and not record.order)
+            yield from run.begin(call, is_lazy=is_noted or step.options.lazy)
+            if record.due_unix_ms and not run.is_due(record):
+                yield from self._back_off(record)
+                continue
+            if is_noted:
+                record = yield from self._note_start(call, record)
+            record = yield from self._attempt(call, step, kind, record)
+        return record
+
+    def _attempts_max(self, step: Step) -> int:
+        return step.options.attempts_max or self._run.link.job.attempts_max
+
+    def _is_single(self, step: Step) -> bool:
+        """Tell whether a step must not begin twice; `lazy` waives what it has from its job."""
+        options = step.options
+        return options.attempts_max == 1 or (self._attempts_max(step) == 1 and not options.lazy)
+
+    # --- what an earlier run has left ---
+
+    def _resume(self, call: Call, step: Step, record: Record) -> Effects[Record]:
+        run, is_single = self._run, self._is_single(step)
+        # A worker that stops does not count an attempt of the job, and so none of the step.
+        is_lost = record.status is Status.RUNNING and run.link.attempt > 1
+        if is_lost or (is_single and record.status is not Status.WAITING):
+            yield from run.begin(call, is_lazy=True)
+            how = record.error if record.status is Status.CRASHED else "it was interrupted"
+            record = self._count(call, replace(
+                record, status=Status.WAITING, attempts=record.attempts + 1, due_unix_ms=0,
+                ended_unix_ms=run.now_unix_ms(), error_kind=LOST_KIND,
+                error=f"{LOST_KIND}: {how}; {_IN_DOUBT}",
+            ))  # fmt: skip
+            run.journal.note_progress()  # the loss counts against the step instead of the job
+        elif record.status is Status.CRASHED:
+            yield BEGIN
+            record = self._count(
+                call, self._failed(call, step, record, ChildProcessError(record.error))
+            )
+        elif any(
+            e.name == "wake" and e.started_unix_ms >= record.ended_unix_ms for e in run.journal.acts
+        ):
+            record = replace(record, due_unix_ms=0) if record.attempts else record
+        is_spent = record.attempts >= self._attempts_max(step) and not record.is_final
+        if is_spent and (is_single or record.error_kind == LOST_KIND):
+            record = yield from self._ask(call, record)
+        return record
+
+    def _ask(self, call: Call, record: Record) -> Effects[Record]:
+        """Return the record of a step that a person has given new attempts; else suspend."""
+        run = self._run
+        if run.is_dry and run.cancel is None:
+            yield from run.follow_journal(call)
+        else:
+            yield from run.begin(call, is_lazy=True)  # at which a cancellation ends the step
+        job, name = run.link.id, short_name(call.name)
+        is_lost = record.error_kind == LOST_KIND
+        what = "is in doubt" if is_lost else f"has raised {record.error_kind}"
+        cause = f"{call.label} at {call.line} {what} after its last attempt"
+        note = (
+            f"{cause}: {_IN_DOUBT}. If it has had its effect, use `coord job answer {job} "
+            f"'{name}' VALUE`. If not, use `coord job resolve {job} again`"
+        )
+        resolution = resolution_name(call.label, call.line, call.name)
+        try:
+            run.decision(Doubt(resolution, "again", call.line, cause, note))
+        except Suspended:
+            run.journal.amend(call.name, replace(record, is_fatal=True))  # so that a retry decides
+            raise
+        return run.journal.keep(call.name, replace(record, attempts=0, is_fatal=False))
+
+    # --- one attempt ---
+
+    def _back_off(self, record: Record) -> Effects[None]:
+        """Wait for the next attempt; meanwhile the job is listed with the error of the last."""
+        failed = None
+        if record.attempts and (yield HasLevel(2)).more:
+            failed = Attempt(record.attempts, record.error, ended_unix_ms=record.ended_unix_ms)
+        yield from self._run.wait(Wait(record.due_unix_ms, failed_step=failed))
+
+    def _note_start(self, call: Call, record: Record) -> Effects[Record]:
+        run = self._run
+        noted = run.journal.keep(call.name, replace(record, status=Status.RUNNING))
+        try:
+            yield from run.begin(call)  # which makes it durable, and may bring a reason to stop
+        except BaseException:
+            run.journal.amend(call.name, replace(noted, status=Status.WAITING))
+            raise
+        return noted
+
+    def _attempt(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
+        run = self._run
+        invoke = Invoke(
+            step, call.name, partial(self._notices, call, step, record), record.attempts + 1,
+            self._attempts_max(step), run.cancel is not None or run.is_frozen, record.checkpoint,
+        )  # fmt: skip
+        try:
+            result = yield invoke
+        except Exception as error:  # noqa: BLE001 - any error of a step is recorded
+            if isinstance(error, TypeError) and not step.fits_signature:
+                run.suspend_for_error(error, call.line)  # of the body: the step has not run
+                if record.status is Status.RUNNING and not record.attempts:
+                    run.journal.forget(call.name)
+            run.check()
+            record = self._with_mutation(call, step, self._with_log(record, invoke))
+            return self._raised(call, step, _with_checkpoint(record, invoke.checkpoint), error)
+        record = self._with_mutation(call, step, self._with_log(record, invoke))
+        return self._returned(call, step, kind, record, result)
+
+    def _notices(
+        self, call: Call, step: Step, record: Record, checkpoint: str
+    ) -> list[Limit | StepStarted]:
+        """Return what the worker needs to record the end of a step that cannot do so itself."""
+        run, notices = self._run, list[Limit | StepStarted]()
+        record = _with_checkpoint(record, checkpoint)
+        if not step.options.lazy or checkpoint or record.attempts or run.link.attempt > 1:
+            notices.append(StepStarted(call.name, run.journal.numbered(record)))
+        if (limit_ms := step.options.hard_limit_ms) and not step.is_async:
+            late = self._failed(call, step, record, too_long(limit_ms))
+            due_unix_ms = late.due_unix_ms and late.due_unix_ms + limit_ms
+            late = replace(
+                late, ended_unix_ms=late.ended_unix_ms + limit_ms, due_unix_ms=due_unix_ms
+            )
+            change = putting(call.name, run.journal.numbered(late))
+            notices.append(
+                Limit(call.name, limit_ms, Write((change,), True, (_failure(call, late),)))
+            )
+        return notices
+
+    def _with_log(self, record: Record, invoke: Invoke) -> Record:
+        """Return a record whose log ends with the output of an attempt."""
+        if not invoke.log.written:
+            return record
+        if self._run.journal.log_bytes >= LOGS_BYTES_MAX:
+            return replace(record, log="(not kept: the step logs are full)")
+        values, log = self._run.values, Tail(STEP_LOG_BYTES_MAX)
+        try:
+            log.add((values.unseal_text(record.log) + invoke.log.text()).encode())
+            return replace(record, log=values.seal_text(log.text()))
+        except StorageUnavailable:  # the step must not run again for the sake of its log
+            return replace(record, log="(not kept: the storage was unavailable)")
+
+    def _with_mutation(self, call: Call, step: Step, record: Record) -> Record:
+        """Return a record that tells whether its step has changed its arguments."""
+        run, arguments = self._run, call.arguments
+        if call.kind is Kind.UNDO or call.strict is False:
+            return record
+        mutable = {name: each for name, each in arguments.items() if type(each) not in SCALARS}
+        if not (mutable or record.has_mutated):
+            return record
+        after = run.hashed(mutable)
+        changed = [name for name, each in after.items() if each != call.parts.get(name, each)]
+        if run.open_calls > 1:  # other tasks may have changed the variables that it reads
+            changed = [name for name in changed if not name.startswith(READ)]
+        if changed:
+            self.mutating.add(call.name)
+            what = f"its arguments (`{changed[0].removeprefix(READ)}`)"
+            run.warn(f"{call} changes {what}, which suspends a replay; return the change")
+        return replace(record, has_mutated=bool(changed))
+
+    def _returned(
+        self, call: Call, step: Step, kind: Any, record: Record, result: object
+    ) -> Record:
+        run = self._run
+        try:
+            value, shape = run.values.encode_as(result, kind)
+        except (BadValue, StorageUnavailable) as error:
+            value, shape = NOTHING, b""
+            if call.kind is Kind.STEP:  # nothing reads the result of an undo
+                record = replace(record, note=f"{UNKEPT_NOTE}: {run.values.reason(error)}")
+        if len(value) + len(shape) > LARGE_VALUE_BYTES:
+            record = replace(record, arguments=b"", error="", log="")
+        return run.finish(
+            call, record, Status.DONE, attempts=record.attempts + 1, due_unix_ms=0, value=value,
+            types=shape, error=record.error and short_headline(record.error, 200),
+            checkpoint="", is_lazy=step.options.lazy and not self._is_single(step),
+        )  # fmt: skip
+
+    # --- failures ---
+
+    def _raised(self, call: Call, step: Step, record: Record, error: Exception) -> Record:
+        """Record an error; after the last attempt, suspend the function if it must undo nothing."""
+        run = self._run
+        if isinstance(error, Snooze):
+            record = replace(record, status=Status.WAITING, ended_unix_ms=run.now_unix_ms())
+            due_unix_ms = record.ended_unix_ms + error.after_ms
+            return run.journal.keep(call.name, replace(record, due_unix_ms=due_unix_ms))
+        if record.attempts >= self._attempts_max(step) and record.error_kind != _kind_of(error):
+            record = replace(record, attempts=0)  # the error that has used them up is gone
+        record = self._failed(call, step, record, error)
+        if not record.is_final or call.kind is Kind.UNDO or self._is_hopeless(step, error):
+            return self._count(call, record)
+        mistake = run.mistake_in(error)
+        found = suspending_in(error, run.declared) if mistake is None else mistake
+        others = (StepFailed,) if mistake is None else ()
+        if found is None or is_expected(found, self._handlers(call), *others):
+            return self._count(call, replace(record, is_mistake=mistake is not None))
+        record = self._count(call, replace(record, status=Status.WAITING, types=b""))
+        line, advice = origin_of(found, run.declared, call.line), ""
+        if self._is_single(step):
+            advice = f"After a fix, `coord job retry {run.link.id}` begins the step again"
+        run.suspend_for_error(found, line, advice)
+        run.journal.amend(call.name, replace(record, is_fatal=self._is_single(step)))
+        raise Suspended
+
+    def _handlers(self, call: Call) -> list[CodeType]:
+        """Return the functions that could catch the failure of a step."""
+        run = self._run
+        body = getattr(run.declared.function, "__code__", call.code)
+        return [call.code, body, *(e.f_code for e in callers(calling_frame())), *run.outer_code()]
+
+    def _is_hopeless(self, step: Step, error: Exception) -> bool:
+        return has_any(
+            error, (NoRetry, *step.options.no_retry_for, *self._run.declared.no_retry_for)
+        )
+
+    def _failed(self, call: Call, step: Step, record: Record, error: Exception) -> Record:
+        """Return the record of a step after a failed attempt."""
+        run, now_unix_ms, attempts = self._run, self._run.now_unix_ms(), record.attempts + 1
+        # Another job may have caused the crash, which alone must not start the undos of this one.
+        is_spared = record.status is Status.CRASHED and record.note == SHARED_CRASH_NOTE
+        record = replace(
+            record, status=Status.WAITING, ended_unix_ms=now_unix_ms, attempts=attempts,
+            error=run.values.seal_text(trace_of(error)), error_kind=_kind_of(error),
+        )  # fmt: skip
+        if attempts >= self._attempts_max(step) + is_spared or self._is_hopeless(step, error):
+            types = run.values.encode_error(error)
+            return replace(record, status=Status.FAILED, due_unix_ms=0, types=types)
+        after_ms = error.after_ms if isinstance(error, Retry) else None
+        if after_ms is None:
+            draw = random.Random(run.key(f"{call.name}/{attempts}")).random
+            after_ms = wait_ms(step.options.backoff or run.link.job.backoff, attempts, draw)
+        return replace(record, due_unix_ms=now_unix_ms + after_ms)
+
+    def _count(self, call: Call, record: Record) -> Record:
+        """Keep the record of a failed attempt, and report that."""
+        self._run.journal.failures.append(_failure(call, record))
+        return self._run.journal.keep(call.name, record)
+
+
+def _with_checkpoint(record: Record, checkpoint: str) -> Record:
+    """Return a record with a checkpoint; after a new one, its attempts are counted anew."""
+    if checkpoint == record.checkpoint:
+        return record
+    return replace(record, checkpoint=checkpoint, attempts=0)
+
+
+def _failure(call: Call, record: Record) -> Failure:
+    return Failure(short_name(call.name), record.attempts, record.error, record.due_unix_ms)
+
+
+def _kind_of(error: Exception) -> str:
+    return type(error).__name__[:100]
+
+
+def too_long(limit_ms: int) -> TimeoutError:
+    """Return the error of a step at its time limit."""
+    return TimeoutError(f"hard limit of {limit_ms} ms exceeded")
