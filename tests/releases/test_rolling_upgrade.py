@@ -1,4 +1,7 @@
-"""A cluster of the previous release, with users and waiting work, is upgraded while it runs."""
+"""A cluster of the previous release, with users and waiting work, is upgraded while it runs.
+
+It can also go back, if it has kept the levels of that release.
+"""
 
 import json
 import shutil
@@ -13,6 +16,7 @@ from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
+KEPT_LEVELS = {"member": ("--feature-level", "7"), "worker": ("--format-level", "1")}
 NAMES = ("n1", "n2", "n3")
 USERS = ("root", "viewer", "enqueuer", "signaller", "operator", "worker")
 
@@ -91,3 +95,23 @@ def test_nothing_is_lost_repeated_or_refused(fleet, site, previous_release):
     for log in site.folder.glob("*.log"):
         for text in ("pw-", "Traceback", "permission denied"):
             assert text not in log.read_text(), log.read_text()
+
+
+def test_the_previous_release_finishes_what_this_one_has_begun(tmp_path, previous_release):
+    old, new = previous_release, ROOT
+    fleet = NodeFleet(tmp_path, (*SMALL, *KEPT_LEVELS["member"]))
+    try:
+        fleet.found("n1")
+        fleet.await_voters("n1", timeout_s=PATIENCE_S)
+        site = ShopSite(tmp_path, fleet.endpoints())
+        with site.worker(new, "new", *KEPT_LEVELS["worker"]):
+            site.shop(new, "begin")
+            site.shop(new, "fill")
+        fleet.stop("n1")
+        fleet.run_code("n1", old)
+        fleet.start("n1")
+        with site.worker(old, "old"):
+            outcome = {"results": site.shop(old, "finish"), "effects": site.effects()}
+    finally:
+        fleet.end()
+    assert outcome == json.loads((PREVIOUS / "outcome.json").read_text())
