@@ -7,33 +7,29 @@ from pathlib import Path
 import click
 import pytest
 
-from coord.aliases import alias_of, unit_of
+from coord.aliases import alias_of
 from coord.cli.main import main
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.options import OPTIONS, STORED, JobOptions
 from coord.workers.pipelines.spec import JobTemplate
-from tests.house.blocking_types import ROOT, tidied
+from tests.house.blocking_types import ROOT
+from tests.house.derived_spellings import derived_files, spellings, typed_dict
 
 TYPES = ROOT / "workers" / "jobs" / "option_types.py"
 PAGE = ROOT / "docs" / "jobs" / "jobs.md"
 COMMAND_PAGES = [ROOT / "docs" / "commands" / f"{name}.md" for name in ("job", "schedule")]
-QUALIFIED = re.compile(r"([\w.]+)\.(\w+)")
 
 
 def types_text() -> str:
-    lines = []
-    for name in OPTIONS:
-        kind = inspect.formatannotation(inspect.signature(JobOptions).parameters[name].annotation)
-        if alias := alias_of(name):
-            lines.append(f"    {alias}: {'coord.aliases.Duration' if unit_of(name) else kind}\n")
-        lines.append(f"    {name}: {kind}\n")
-    body = (
-        "class OptionChanges(typing.TypedDict, total=False):\n"
-        '    """The fields of JobOptions and their aliases, all of them optional."""\n\n'
-    ) + "".join(lines)
-    head = '"""Job options for type checkers; written by `make api` from `options.py`."""\n\n'
-    imports = "".join(f"from {home} import {name}\n" for home, name in QUALIFIED.findall(body))
-    return tidied(head + imports + QUALIFIED.sub(r"\2", body), TYPES)
+    kinds = inspect.signature(JobOptions).parameters
+    lines = [
+        line
+        for name in OPTIONS
+        for line in spellings(name, inspect.formatannotation(kinds[name].annotation))
+    ]
+    purpose = "Job options for type checkers; written by `make api` from `options.py`."
+    about = "The fields of JobOptions and their aliases, all of them optional."
+    return typed_dict(TYPES, purpose, "OptionChanges", about, lines)
 
 
 def page_text() -> str:
@@ -78,6 +74,8 @@ def test_the_types_and_the_docs_are_those_of_the_table() -> None:
     assert PAGE.read_text() == page_text(), "run `make api`"
     for path in COMMAND_PAGES:
         assert path.read_text() == command_page_text(path), "run `make api`"
+    for path, text in derived_files().items():
+        assert path.read_text() == text, "run `make api`"
 
 
 @pytest.mark.parametrize("name", STORED)
@@ -91,6 +89,8 @@ def test_a_pipeline_stores_nothing_but_options() -> None:
 
 def write_options() -> None:
     TYPES.write_text(types_text())
+    for path, text in derived_files().items():
+        path.write_text(text)
     PAGE.write_text(page_text())
     for path in COMMAND_PAGES:
         path.write_text(command_page_text(path))

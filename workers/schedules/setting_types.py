@@ -1,4 +1,4 @@
-"""The settings of `app.schedule`, for editors and type checkers; `settings.py` checks them."""
+"""Schedule settings for type checkers; written by `make api` from `settings.py`."""
 
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, time
@@ -14,39 +14,16 @@ from coord.workers.schedules.schedule import CatchUp, Overlap
 class ScheduleSettings(TypedDict, total=False):
     """All settings of a schedule except for when it is due and what it starts."""
 
-    title: str
-    description: str
-
     anchor: datetime | str
-    calendar: Calendar | Mapping[str, object] | None
     first_day: date | str | None
     last_day: date | str | None
     exclude: Sequence[date | str] | date
     holidays: str
     working_days: bool
-
-    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow", "queue_all"]
-    hard_cancel: bool
-    catch_up: CatchUp | Literal["all", "latest"]
-    catch_up_window: Duration
-    catch_up_ms: int
-    jitter: Duration
-    jitter_ms: int
-    paused: bool
-    note: str
-
-    params: Mapping[str, object]
-    start_by: Duration | time | str
-    finish_by: Duration | time | str
-    keep_runs: int
-    forget_after: Duration
-    forget_after_ms: int
-
     queue: str
     priority: int
     expires_after: Duration
     expires_after_ms: int
-    expires_ms: int
     max_attempts: int
     attempts_max: int
     backoff: Backoff
@@ -58,8 +35,27 @@ class ScheduleSettings(TypedDict, total=False):
     total_limit_ms: int
     result_ttl: Duration
     result_ttl_ms: int
-    order: Order | str | None
     limits: Sequence[str]
     tags: Sequence[str]
-    group: str
     headers: Mapping[str, str]
+    group: str
+    order: Order | str | None
+    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow", "queue_all"]
+    catch_up: CatchUp | Literal["all", "latest"]
+    catch_up_window: Duration
+    catch_up_ms: int
+    jitter: Duration
+    jitter_ms: int
+    paused: bool
+    hard_cancel: bool
+    params: Mapping[str, object]
+    start_by: Duration | time | str
+    finish_by: Duration | time | str
+    keep_runs: int
+    title: str
+    description: str
+    forget_after: Duration
+    forget_after_ms: int
+    calendar: Calendar | Mapping[str, object] | None
+    note: str
+    expires_ms: int
