@@ -12,7 +12,7 @@ import errno
 import hashlib
 import os
 import secrets
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -23,6 +23,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.process.file_sync import sync_file
 from coord.protocol.limits import MIB
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
+from coord.recipes.parts.object_store import ObjectStore, error_text
 
 CHUNK_BYTES = 4 * MIB
 _THERE = "coord-values"
@@ -67,7 +68,9 @@ class BlobStore:
         self._place = os.fspath(place)
         folder = self._place.removeprefix("file://")
         self._is_remote = "://" in folder
-        self._objects = _Remote(folder, options) if self._is_remote else _Folder(folder, file_mode)
+        self._objects = (
+            ObjectStore(folder, options) if self._is_remote else _Folder(folder, file_mode)
+        )
         self._creates = create or self._is_remote  # a bucket cannot be unmounted
 
     def set_up(self) -> None:
@@ -149,10 +152,23 @@ class BlobStore:
         """Return the names of all files, in any order.
 
         Raises:
-            StorageUnavailable: it may work later.
+            StorageUnavailable: it cannot be listed to its end. An error never gives fewer names.
         """
         with self._reaching():
             return list(self._objects.names())
+
+    def delete(self, names: Iterable[str]) -> None:
+        """Delete those of some blobs that exist; in S3, a thousand with one request.
+
+        Raises:
+            Misuse: one is a path; nothing was deleted.
+            StorageUnavailable: some may have been deleted.
+        """
+        unwanted = list(names)
+        if path := next(filter(_is_path, unwanted), None):
+            raise Misuse(f"{path!r:.200} is not the name of a blob", ErrorCode.INVALID_OPTION)
+        with self._reaching():
+            self._objects.delete(unwanted)
 
     def delete_where(
         self, is_unwanted: Callable[[str], bool], *, before_unix_s: float | None = None
@@ -168,24 +184,26 @@ class BlobStore:
         """
         deleted = 0
         with self._reaching():
-            for name in filter(is_unwanted, self._objects.names()):
-                try:
-                    if before_unix_s is None or self._objects.stored_s(name) < before_unix_s:
-                        self._objects.delete(name)
+            unwanted = list(filter(is_unwanted, self._objects.names()))
+            if before_unix_s is None:
+                self._objects.delete(unwanted)
+                return len(unwanted)
+            for name in unwanted:  # singly, so that none is stored again after its age was read
+                with suppress(FileNotFoundError):  # another process was faster
+                    if self._objects.stored_s(name) < before_unix_s:
+                        self._objects.delete([name])
                         deleted += 1
-                except FileNotFoundError:
-                    continue  # another process was faster
         return deleted
 
     def _abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
         """End the unfinished uploads of killed writers, which S3 keeps but does not list."""
-        if isinstance(self._objects, _Remote):
+        if isinstance(self._objects, ObjectStore):
             with self._reaching():
                 self._objects.abort_uploads(start, is_unwanted)
 
     @contextmanager
     def _opened(self, name: str) -> Iterator[BinaryIO]:
-        if "/" in name or "\\" in name:
+        if _is_path(name):
             raise Undecodable(f"{name!r:.200} is not the name of a blob")
         with self._reaching():
             try:
@@ -207,7 +225,7 @@ class BlobStore:
             raise
         except Exception as error:  # each file system has errors of its own
             kind = StorageMisconfigured if self._is_permanent(error) else StorageUnavailable
-            raise kind(f"{self._place} cannot be used: {error}") from error
+            raise kind(f"{self._place} cannot be used: {error_text(error)}") from error
 
     def _is_permanent(self, error: Exception) -> bool:
         """Tell whether an error is known not to pass; any other is taken for an outage."""
@@ -253,6 +271,10 @@ def replacing(path: Path, mode: int | None = None, draft: Path | None = None) ->
             os.close(folder)
 
 
+def _is_path(name: str) -> bool:
+    return "/" in name or "\\" in name
+
+
 def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
@@ -281,61 +303,6 @@ class _Folder:
     def stored_s(self, name: str) -> float:
         return (self._path / name).stat().st_mtime
 
-    def delete(self, name: str) -> None:
-        (self._path / name).unlink()
-
-
-class _Remote:
-    """Objects behind fsspec."""
-
-    def __init__(self, url: str, options: dict[str, Any]) -> None:
-        self._url, self._options = url, {"use_listings_cache": False} | options
-        try:
-            self._open_system()
-        except (ImportError, ValueError) as error:
-            detail = f"{url}: {error}; URLs need fsspec, and s3:// also s3fs"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
-
-    def _open_system(self) -> None:
-        import fsspec
-
-        self._opened, self._root = fsspec.url_to_fs(self._url, **self._options)
-        self._pid = os.getpid()
-
-    @property
-    def _system(self) -> Any:
-        if self._pid != os.getpid():  # its thread and connections have stayed with the parent
-            self._open_system()
-        return self._opened
-
-    def has(self, name: str) -> bool:
-        return bool(self._system.exists(f"{self._root}/{name}"))
-
-    def open(self, name: str) -> BinaryIO:
-        file: BinaryIO = self._system.open(f"{self._root}/{name}", "rb")
-        return file
-
-    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
-        file: BinaryIO = self._system.open(f"{self._root}/{name}", "wb")
-        return file
-
-    def names(self) -> Iterator[str]:
-        return (path.rpartition("/")[2] for path in self._system.find(self._root, maxdepth=1))
-
-    def abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
-        system = self._system
-        if not hasattr(system, "call_s3"):
-            return
-        bucket, prefix, _ = system.split_path(f"{self._root}/{start}")
-        found = system.call_s3("list_multipart_uploads", Bucket=bucket, Prefix=prefix)
-        for upload in found.get("Uploads", ()):
-            if is_unwanted(upload["Key"].rpartition("/")[2]):
-                with suppress(FileNotFoundError):  # another process was faster
-                    which = {"Key": upload["Key"], "UploadId": upload["UploadId"]}
-                    system.call_s3("abort_multipart_upload", Bucket=bucket, **which)
-
-    def stored_s(self, name: str) -> float:
-        return float(self._system.modified(f"{self._root}/{name}").timestamp())
-
-    def delete(self, name: str) -> None:
-        self._system.rm_file(f"{self._root}/{name}")
+    def delete(self, names: Sequence[str]) -> None:
+        for name in names:
+            (self._path / name).unlink(missing_ok=True)
