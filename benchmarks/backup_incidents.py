@@ -19,10 +19,11 @@ from typing import Any
 import attrs
 
 from coord.backup import replay
-from coord.backup.archive import Archive, Entries
+from coord.backup.archive import Archive
 from coord.backup.catalog import Kind, ObjectName
 from coord.backup.check import check, check_with_cluster
 from coord.backup.description import Record
+from coord.backup.entries import Entries
 from coord.backup.follower import Follower
 from coord.backup.keeper import RETENTION_MS, Wishes
 from coord.client import ops
@@ -282,9 +283,10 @@ class Incident:
     def _saved(self, member: Member, wishes: Wishes = Wishes()) -> bool:  # noqa: B008
         """Run `backup follow --once`; return whether it has called its end saved."""
         client: Any = member
-        follower = Follower(client, self._archive, wishes, lambda _event, _fields: None)
+        follower = Follower(client, self._archive, wishes, self._note)
         try:
             end = follower.step()
+            follower.tidy()
         except Misuse:
             self.counts["refused followers"] += 1
             return False
@@ -302,6 +304,9 @@ class Incident:
         self._points.append(point)
         self.counts["saved points"] += 1
         return True
+
+    def _note(self, event: str, _fields: object) -> None:
+        self.counts["merges"] += event == "merging logs"
 
     def _forget_expired(self) -> None:
         self._shortest_ms = min(self._shortest_ms, self._retention_ms)

@@ -18,8 +18,9 @@ from pathlib import Path
 import attrs
 import click
 
-from coord.backup.archive import Archive, Entries
+from coord.backup.archive import Archive
 from coord.backup.catalog import PART_BYTES, Kind, ObjectName
+from coord.backup.entries import Entries
 from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.frames import WriteFrame
 from coord.protocol.limits import MIB

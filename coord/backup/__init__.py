@@ -2,9 +2,11 @@
 
 catalog      the names of objects, and from them what can be restored and what has expired (no I/O)
 description  its records: the retention, the writer, and what must be there (no I/O)
+entries      the content of a log, the hashes that tie logs together, and their merge (no I/O)
 archive      writes and reads objects: checksum, compression, encryption
 follower     saves what a cluster commits
-keeper       writes the records for a follower, and deletes what has expired
+keeper       writes the records for a follower
+upkeep       deletes what has expired, and merges old logs
 scratch      keeps a store in a temporary file, so that it needs little memory
 replay       builds the store of a time or revision, and verifies a backup
 check        verifies a backup that is being written, and tells its cluster the result

@@ -19,10 +19,9 @@ from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import msgspec
-
 from coord.backup.catalog import Kind, ObjectName, parse_name
 from coord.backup.description import Listing, Record, parse_record
+from coord.backup.entries import Entries
 from coord.errors import Corruption, ErrorCode, Misuse
 from coord.process.directory_sync import sync_directory_at
 from coord.protocol.codec import Codec
@@ -39,34 +38,12 @@ _READ_AHEAD = 16  # objects: a day has thousands, and each costs a round trip
 _READ_AHEAD_BYTES = 8 * MIB
 
 
-class Link(msgspec.Struct, frozen=True, array_like=True):
-    """An entry that is not empty, by its hash. It has a time, so it is in only one history."""
-
-    index: int
-    digest: bytes
-
-
-def entry_hash(payload: bytes) -> bytes:
-    """Return the `digest` of a Link."""
-    return hashlib.sha256(payload).digest()[:16]
-
-
-def last_link(payloads: Sequence[bytes], first: int) -> Link | None:
-    """Return the link to the last of some entries that is not empty; `first` is their index."""
-    at = next((at for at in reversed(range(len(payloads))) if payloads[at]), None)
-    return None if at is None else Link(first + at, entry_hash(payloads[at]))
-
-
-class Entries(msgspec.Struct, frozen=True, array_like=True):
-    """Payloads as in a LogReply, and the term of the object's last index; stored as msgpack."""
-
-    last_term: int
-    payloads: tuple[bytes, ...] = ()
-    link: Link | None = None
-    """The entry before these, or the last one in a snapshot. 0.4.0 wrote none, and skips it."""
-
-
+Found = tuple[ObjectName, Entries | Corruption]
 _entries: Codec[Entries] = Codec(Entries)
+
+
+class _Missing(Corruption):
+    """An object is not there."""
 
 
 class Archive:
@@ -111,6 +88,15 @@ class Archive:
         Raises:
             Misuse: they are of unrelated clusters.
         """
+        listing = self._list()
+        if any(span.gap for span in listing.spans):
+            # A listing is not atomic, and may have missed both a merged log and those in it.
+            later = self._list()
+            logs = {name for name in listing.names if name.kind is Kind.LOG}
+            listing = Listing(list(logs.union(later.names)), later.stored)
+        return listing
+
+    def _list(self) -> Listing:
         texts = self._blobs.names()
         names = list(filter(None, map(parse_name, texts)))
         records = list(filter(None, map(parse_record, texts)))
@@ -129,8 +115,7 @@ class Archive:
 
     def delete_records(self, records: Collection[Record]) -> None:
         """Delete records that were replaced."""
-        if records:
-            self._blobs.delete_where(set(map(str, records)).__contains__)
+        self._blobs.delete(map(str, records))
 
     def write(self, name: ObjectName, content: bytes | Entries) -> None:
         """Store an object durably."""
@@ -149,15 +134,49 @@ class Archive:
         """
         return _entries.decode(self._read(name))
 
-    def read_ahead(self, logs: Sequence[ObjectName]) -> Iterator[tuple[ObjectName, Entries]]:
-        """Yield objects with their content, several read at once; errors as for `read_entries`."""
+    def read_each(self, logs: Sequence[ObjectName]) -> Iterator[Found]:
+        """Yield logs with their content or their damage, several read at once.
+
+        Raises:
+            Misuse: as for `read_entries`.
+        """
+
+        def read(log: ObjectName) -> Found:
+            try:
+                return log, self.read_entries(log)
+            except Corruption as error:
+                return log, error
+
         with ThreadPoolExecutor(_READ_AHEAD) as pool:
             at = 0
             while some := list(logs[at : at + _READ_AHEAD]):
                 while len(some) > 1 and sum(log.size_bytes for log in some) > _READ_AHEAD_BYTES:
                     some.pop()
-                yield from zip(some, pool.map(self.read_entries, some), strict=True)
+                yield from pool.map(read, some)
                 at += len(some)
+
+    def read_current(self, logs: Sequence[ObjectName]) -> Iterator[Found]:
+        """Like `read_each`, but logs that were merged since their listing give the merged one."""
+        present: set[ObjectName] | None = None
+        rest = list(logs)
+        while rest:
+            for at, (log, found) in enumerate(self.read_each(rest)):
+                if isinstance(found, _Missing):
+                    if present is None or log in present:
+                        present = set(self.names())
+                    if cover := next((each for each in present if each.covers(log)), None):
+                        rest = [cover, *(each for each in rest[at:] if not cover.covers(each))]
+                        break
+                yield log, found
+            else:
+                return
+
+    def read_ahead(self, logs: Sequence[ObjectName]) -> Iterator[tuple[ObjectName, Entries]]:
+        """Like `read_current`, with errors as for `read_entries`."""
+        for log, found in self.read_current(logs):
+            if isinstance(found, Corruption):
+                raise found
+            yield log, found
 
     def read_snapshot(self, name: ObjectName) -> Iterator[bytes]:
         """Yield the parts of a snapshot; errors as for `read_entries`."""
@@ -170,8 +189,7 @@ class Archive:
     def delete(self, names: Collection[ObjectName]) -> None:
         """Delete objects: snapshots first, so that none remains without its parts or entries."""
         for kinds in ((Kind.SNAPSHOT,), (Kind.PART, Kind.LOG)):
-            if texts := {str(name) for name in names if name.kind in kinds}:
-                self._blobs.delete_where(texts.__contains__)
+            self._blobs.delete(str(name) for name in names if name.kind in kinds)
 
     def delete_drafts(self, before_unix_ms: int) -> None:
         """Delete the unfinished files that killed writers have left in a folder."""
@@ -183,7 +201,7 @@ class Archive:
         try:
             stored = self._blobs.read_unchecked(str(name))
         except Undecodable:
-            raise Corruption(f"{where} is missing") from None
+            raise _Missing(f"{where} is missing") from None
         data, digest = stored[:-_DIGEST_BYTES], stored[-_DIGEST_BYTES:]
         if digest != _digest(name, data):
             raise Corruption(f"{where} is damaged")

@@ -1,12 +1,13 @@
 """What a backup contains, as told by the names of its objects. No I/O.
 
 Objects never change and there is no index object, so a writer may die at any moment, and two
-writers only store some entries twice.
+writers only store some entries twice. So does a merge of logs, until it has deleted them.
 """
 
 import re
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from itertools import pairwise
@@ -16,6 +17,8 @@ import attrs
 from coord.protocol.limits import MIB
 
 PART_BYTES = 4 * MIB  # each but the last of a snapshot has at least so many, and less than twice
+MERGED_BYTES = 8 * MIB  # a merge needs a few times so much memory
+HOUR_MS = 3_600_000
 EPOCH = datetime.fromtimestamp(0, UTC)
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|snap|part)")
 
@@ -61,6 +64,16 @@ class ObjectName:
     def part(self, offset: int) -> "ObjectName":
         """Return the name of the part of this snapshot that begins at `offset`."""
         return attrs.evolve(self, size_bytes=offset, kind=Kind.PART)
+
+    @property
+    def reach(self) -> tuple[int, int, int]:
+        """Orders the objects of a cluster by how far they lead."""
+        return self.last, self.unix_ms, self.revision
+
+    def covers(self, log: "ObjectName") -> bool:
+        """Whether this is another log that has all entries of that one, and reaches its time."""
+        is_alike = (self.cluster, self.kind) == (log.cluster, Kind.LOG) and self != log
+        return is_alike and self.first <= log.first and self.reach >= log.reach
 
 
 def parse_name(text: str) -> ObjectName | None:
@@ -194,3 +207,39 @@ def expired(names: list[ObjectName], cluster: int, since_unix_ms: int) -> Iterat
         is_replaced = base is not None and name.last <= base.last and name.unix_ms < base.unix_ms
         if is_replaced or name.cluster not in alive:
             yield name
+
+
+def mergeable(span: Span, before_unix_ms: int) -> Iterator[list[ObjectName]]:
+    """Yield the runs of logs that can each become one, of the hours that have ended by a time.
+
+    No run passes a snapshot, so that it expires as its logs would have. The names that tell how far
+    the span reaches, in time and in revisions, stay.
+    """
+    ends = {span.end, max(span.logs, key=lambda log: (log.revision, log.reach), default=None)}
+    snapshots, groups = sorted(each.last for each in span.snapshots), defaultdict(list)
+    for log in span.logs:
+        if log.unix_ms // HOUR_MS < before_unix_ms // HOUR_MS and log not in ends:
+            groups[bisect_left(snapshots, log.first), log.unix_ms // HOUR_MS].append(log)
+    for logs in groups.values():
+        yield from runs_of(logs)
+
+
+def runs_of(logs: Iterable[ObjectName]) -> list[list[ObjectName]]:
+    """Return the runs of two or more logs without a gap, in which time does not go back.
+
+    Each has up to MERGED_BYTES, besides the logs that one of it covers.
+    """
+    runs: list[list[ObjectName]] = []
+    end, size_bytes = None, 0
+    # Of those that begin alike, the one that covers the others is first.
+    for log in sorted(logs, key=lambda log: (log.first, [-each for each in log.reach])):
+        if end is not None and end.covers(log):
+            runs[-1].append(log)
+            continue
+        follows = end is not None and log.first <= end.last + 1 and log.unix_ms >= end.unix_ms
+        if not follows or size_bytes + log.size_bytes > MERGED_BYTES:
+            runs.append([])
+            size_bytes = 0
+        runs[-1].append(log)
+        end, size_bytes = log, size_bytes + log.size_bytes
+    return [run for run in runs if len(run) > 1]

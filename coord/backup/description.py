@@ -2,7 +2,7 @@
 
 A record is an object whose name has all of it. So one listing tells it without the key, and no
 record can be half there. Each cluster has one; a change writes a new one and deletes the old.
-Backups of 0.4.0 have none, and that version ignores them.
+Backups of 0.4.0 have none.
 """
 
 import re

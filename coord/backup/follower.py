@@ -3,19 +3,26 @@
 The backup itself is the follower's only state. After a start or a failure, and every ten minutes,
 the follower lists the objects and continues where they end. It calls nothing saved before it has
 read or written all that a restore of the end needs. Times are those of the members.
+
+Each listing is followed by a pass of upkeep, for which saving does not wait.
 """
 
 import itertools
+import math
 import os
+import threading
 from collections.abc import Iterator
+from concurrent.futures import Future
 
 import attrs
 import msgspec
 
-from coord.backup.archive import Archive, Entries, Link, entry_hash, last_link
+from coord.backup.archive import Archive
 from coord.backup.catalog import PART_BYTES, Kind, ObjectName, Span, time_text
 from coord.backup.description import Listing
+from coord.backup.entries import Entries, Link, entry_hash, last_link
 from coord.backup.keeper import Keeper, Wishes
+from coord.backup.upkeep import Upkeep
 from coord.client.blocking import Client
 from coord.client.snapshot_parts import snapshot_parts
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError, Refused, Unavailable
@@ -56,7 +63,7 @@ class _Position:
 
 
 class Follower:
-    """Keeps one backup up to date; its owner calls `step` every few seconds."""
+    """Keeps one backup up to date; its owner calls `step` every few seconds, and then tidies."""
 
     def __init__(self, client: Client, archive: Archive, wishes: Wishes, report: Report) -> None:
         self._client = client
@@ -66,9 +73,12 @@ class Follower:
         self._position: _Position | None = None
         self._unfinished: list[ObjectName] = []  # the parts of a snapshot so far
         self._sound: set[ObjectName] = set()  # read or written by this follower
+        self._written: list[ObjectName] = []  # in this step
         self._snapshot_ms = _SNAPSHOT_MS
         self._listed_ms = self._published_ms = self._unpublished_bytes = 0
         self._stuck_since_ms: int | None = None
+        self._upkeep: Upkeep | None = None  # the pass that is due
+        self._tidying: Future[None] | None = None
 
     @property
     def fork(self) -> str:
@@ -82,14 +92,15 @@ class Follower:
             Unavailable: the cluster or the storage has failed. Nothing is damaged; call again.
             MaybeDone: likewise.
             Misuse: the backup is of another cluster or history, or has another key.
-            Refused: the user is not root, or the leader is older than 0.4.0.
+            Refused: the user is not root.
         """
         head = self._client.read_log()
         position, self._position = self._position, None  # a failure leaves it unknown
-        is_stale = abs(head.unix_ms - self._listed_ms) >= _LIST_MS
-        is_resumed = position is None or position.end.cluster != head.cluster or is_stale
-        if is_resumed:
-            position = self._resume(head)
+        # A long pass has very many objects to merge, and listing them would hold up saving.
+        is_stale = abs(head.unix_ms - self._listed_ms) >= _LIST_MS and not self._is_tidying
+        listing = None
+        if position is None or position.end.cluster != head.cluster or is_stale:
+            position, listing = self._resume(head)
         if position is not None:
             try:
                 self._catch_up(position, head.applied_index)
@@ -98,18 +109,45 @@ class Follower:
                 position = None
         if position is None or self._is_snapshot_due(position):
             position = self._save_snapshot(head, position)
-            self._keeper.settle(head.cluster, position.snapshot.unix_ms)
+            self._settle(self._archive.listing(), position)
             self._publish(position.end)
-        elif is_resumed:
-            self._keeper.settle(head.cluster, position.snapshot.unix_ms)
-        self._position = position
+        elif listing is not None:
+            self._settle(Listing(list({*listing.names, *self._written}), listing.stored), position)
+        self._position, self._written = position, []
         return position.end
 
-    def _resume(self, head: LogReply) -> _Position | None:
-        """Find the end of this cluster's newest span; None if a new one must begin."""
+    def tidy(self, merge_s: float = math.inf) -> None:
+        """Do the upkeep that is due; see `Upkeep.run`."""
+        upkeep, self._upkeep = self._upkeep, None
+        if upkeep is not None:
+            upkeep.run(merge_s)
+
+    def start_tidying(self) -> None:
+        """Do the upkeep that is due in a thread, unless a pass still runs; raise what ended one."""
+        upkeep, self._upkeep = self._upkeep, None
+        if self._is_tidying:
+            return
+        if self._tidying is not None:
+            self._tidying.result()
+        if upkeep is not None:
+            self._tidying = Future()
+            arguments = (upkeep, self._tidying)
+            threading.Thread(target=_run, args=arguments, name="backup upkeep", daemon=True).start()
+
+    @property
+    def _is_tidying(self) -> bool:
+        return self._tidying is not None and not self._tidying.done()
+
+    def _settle(self, listing: Listing, position: _Position) -> None:
+        cluster = position.end.cluster
+        listing = self._keeper.settle(listing, cluster, position.snapshot.unix_ms)
+        self._upkeep = Upkeep(self._archive, listing, cluster, self._report)
+
+    def _resume(self, head: LogReply) -> tuple[_Position | None, Listing]:
+        """List, and find the end of this cluster's newest span; None if a new one must begin."""
         unfinished, self._unfinished = self._unfinished, []
         self._archive.delete(unfinished)
-        listing = self._archive.listing()
+        listing, self._written = self._archive.listing(), []
         self._check_owner(listing, head)
         own = [span for span in listing.spans if span.end.cluster == head.cluster]
         span = max(own, key=lambda span: span.end.last, default=None)
@@ -122,18 +160,17 @@ class Follower:
         except Corruption as error:
             self._report("backup is damaged", {"reason": str(error)})
         wishes = self._keeper.wishes
-        self._keeper.admit(listing, head)
-        retention_ms = wishes.retention_ms or listing.settings.retention_ms or _SNAPSHOT_MS
-        self._snapshot_ms = min(retention_ms, _SNAPSHOT_MS)
+        listing = self._keeper.admit(listing, head)
+        self._snapshot_ms = min(listing.settings.retention_ms or _SNAPSHOT_MS, _SNAPSHOT_MS)
         self._listed_ms, self._published_ms = head.unix_ms, 0
         if span is None or position is None:
-            return None
+            return None, listing
         damage = span.gap or self._damage(span, listing)
         if damage:
             self._report("backup is damaged", {"reason": damage})
         position.is_sound = not (damage or wishes.accepts_loss)
         self._report("backup continues", {"from": time_text(span.end.unix_ms)})
-        return position
+        return position, listing
 
     def _check_owner(self, listing: Listing, head: LogReply) -> None:
         lineage = listing.names[0].lineage if listing.names else listing.writer.lineage
@@ -180,6 +217,7 @@ class Follower:
     def _write(self, name: ObjectName, content: bytes | Entries) -> None:
         self._archive.write(name, content)
         self._sound.add(name)
+        self._written.append(name)
 
     def _catch_up(self, position: _Position, index: int) -> None:
         """Save the new entries, at least up to `index`."""
@@ -325,6 +363,14 @@ class Follower:
             self._client.put(PREFIX + os.fsencode(self._archive.place), value)
         except Unavailable as error:  # a cluster that is full needs its backup all the more
             self._report("backup position not stored", {"reason": str(error)})
+
+
+def _run(upkeep: Upkeep, done: Future[None]) -> None:
+    try:
+        upkeep.run()
+        done.set_result(None)
+    except Exception as error:  # noqa: BLE001 - `start_tidying` raises it
+        done.set_exception(error)
 
 
 def _check_cluster(reply: LogReply, cluster: int) -> None:

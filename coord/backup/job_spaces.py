@@ -10,7 +10,7 @@ from coord.store.blocks import KeyRows, UndoRows
 from coord.store.blockstream import BlockReader
 from coord.workers.jobs import attempts
 from coord.workers.jobs.job import decode_job, encode_job
-from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
+from coord.workers.jobs.keys import SPACE_DEFAULT
 from coord.workers.worker_registry import read_entry
 
 JOB_KEY = re.compile(
@@ -45,13 +45,6 @@ class JobSpaces:
                 self.found.add(other["space"])
             elif not other["entry"] and b'"functions":' in kv.value:
                 self.found.add(other["space"])
-
-
-def signs_of_workers(places: KeyLayout) -> list[bytes]:
-    """Return the prefixes that have a key while a worker of the space runs."""
-    # Celery's workers of 0.4.0 do not register, but all of them stand in this election.
-    election = places.space + b"mover/"
-    return [places.workers, election] if _OF_CELERY.fullmatch(election) else [places.workers]
 
 
 def spaces_of(snapshot: Iterable[bytes]) -> JobSpaces:

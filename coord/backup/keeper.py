@@ -1,18 +1,15 @@
-"""Keeps the records of a backup for a follower, and deletes what the retention no longer needs."""
+"""Keeps the records of a backup for a follower: its writer, its retention, and what it promises."""
 
 import attrs
 
 from coord.backup.archive import Archive
-from coord.backup.catalog import Kind, expired, time_text
 from coord.backup.description import Listing, Record
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.node.report import Report
-from coord.process.clock import unix_ms
 from coord.protocol.requests import LogReply
 from coord.store.restart import restored_unix_ms
 
 RETENTION_MS = 7 * 24 * 3_600_000  # of a new backup
-_DRAFT_MS = 3_600_000
 
 
 @attrs.frozen
@@ -27,7 +24,7 @@ class Wishes:
 
 
 class Keeper:
-    """All changes of a backup that are not new data."""
+    """Writes the records. Each method takes a listing, and returns it with what it has written."""
 
     def __init__(self, archive: Archive, wishes: Wishes, report: Report) -> None:
         self.wishes = wishes
@@ -36,7 +33,7 @@ class Keeper:
         self._archive = archive
         self._report = report
 
-    def admit(self, listing: Listing, head: LogReply) -> None:
+    def admit(self, listing: Listing, head: LogReply) -> Listing:
         """Record the cluster and the wishes, before anything of it is saved.
 
         Raises:
@@ -56,13 +53,14 @@ class Keeper:
             oldest_ms = min((span.start.unix_ms for span in listing.spans), default=0)
             expired_ms = max(listing.promised_unix_ms, 0 if before_ms else oldest_ms)
             settings = attrs.evolve(settings, retention_ms=retention_ms, expired_unix_ms=expired_ms)
-        self._record(listing, own, settings)
+        listing = self._record(listing, own, settings)
         if retention_ms < before_ms:
             self._report("retention shortened", {"from_ms": before_ms, "to_ms": retention_ms})
         if not retention_ms:
             hint = "nothing is deleted until a follower is given --retention"
             self._report("retention is not recorded", {"hint": hint})
         self.wishes = Wishes(accepts_loss=wishes.accepts_loss)
+        return listing
 
     def _newcomer(self, listing: Listing, head: LogReply) -> Record:
         born_ms, writer = restored_unix_ms(head.revision, head.unix_ms), listing.writer
@@ -85,12 +83,11 @@ class Keeper:
             parent_unix_ms=max(ends, default=0),
         )
 
-    def settle(self, cluster: int, snapshot_unix_ms: int) -> None:
-        """Record what the backup now promises, and delete what has expired.
+    def settle(self, listing: Listing, cluster: int, snapshot_unix_ms: int) -> Listing:
+        """Record what the backup now promises.
 
         The snapshot is the newest one, which is known to be sound.
         """
-        listing = self._archive.listing()
         settings, own = listing.settings, listing.records.get(cluster)
         starts = [span.start.unix_ms for span in listing.spans if span.end.cluster == cluster]
         if own is None or not starts:
@@ -98,44 +95,24 @@ class Keeper:
         if self.wishes.accepts_loss:
             settings = attrs.evolve(settings, accepted_unix_ms=snapshot_unix_ms)
         own = attrs.evolve(own, first_unix_ms=own.first_unix_ms or min(starts))
-        self._record(listing, own, settings)
+        listing = self._record(listing, own, settings)
         self.wishes, self.fork = Wishes(), listing.fork
         if self.fork:
             self._report("backup has a second writer", {"reason": self.fork})
-        try:
-            self._expire(listing, cluster)
-        except Unavailable as error:  # a bucket may forbid deletes
-            self._report("old objects not deleted", {"reason": str(error)})
+        return listing
 
-    def _record(self, listing: Listing, own: Record, settings: Record) -> None:
+    def _record(self, listing: Listing, own: Record, settings: Record) -> Listing:
         valid = listing.settings
         if listing.stored and own == listing.records.get(own.cluster) and settings == valid:
-            return
-        for other in [] if listing.stored else listing.records.values():
-            self._archive.write_record(other)
-        self._archive.write_record(
-            attrs.evolve(
-                own,
-                number=valid.number + 1,
-                retention_ms=settings.retention_ms,
-                expired_unix_ms=settings.expired_unix_ms,
-                accepted_unix_ms=settings.accepted_unix_ms,
-            )
+            return listing
+        implied = [] if listing.stored else list(listing.records.values())
+        new = attrs.evolve(
+            own,
+            number=valid.number + 1,
+            retention_ms=settings.retention_ms,
+            expired_unix_ms=settings.expired_unix_ms,
+            accepted_unix_ms=settings.accepted_unix_ms,
         )
-
-    def _expire(self, listing: Listing, cluster: int) -> None:
-        # One clock that is far ahead must not empty the backup.
-        now_ms, retention_ms = min(listing.ends[cluster], unix_ms()), listing.settings.retention_ms
-        self._archive.delete_drafts(now_ms - _DRAFT_MS)
-        self._archive.delete_records(set(listing.stored) - set(listing.records.values()))
-        if listing.fork or not retention_ms:  # the other writer may have set the retention
-            return
-        if names := list(expired(listing.names, cluster, now_ms - retention_ms)):
-            fields = {
-                "objects": len(names),
-                "snapshots": sum(name.kind is Kind.SNAPSHOT for name in names),
-                "until": time_text(max(name.unix_ms for name in names)),
-                "retention_ms": retention_ms,
-            }
-            self._report("deleting expired objects", fields)
-            self._archive.delete(names)
+        for record in (*implied, new):
+            self._archive.write_record(record)
+        return Listing(listing.names, [*listing.stored, *implied, new])

@@ -15,7 +15,7 @@ import attrs
 from msgspec.structs import replace
 
 from coord.auth.places import is_system
-from coord.backup.job_spaces import JOB_KEY, JobSpaces, signs_of_workers, value_with_attempts
+from coord.backup.job_spaces import JOB_KEY, JobSpaces, value_with_attempts
 from coord.backup.scratch import ScratchFile
 from coord.client import ops
 from coord.client.blocking import Client
@@ -152,7 +152,7 @@ def _told_if_interrupted(copied: Copied, held: list[KeyLayout]) -> Iterator[None
 
 def _hold(client: Client, spaces: list[KeyLayout], prefix: bytes, rewind: bool) -> None:
     """Hold all these spaces, or none."""
-    signs = [each for places in spaces for each in signs_of_workers(places)]
+    signs = [places.workers for places in spaces]
     puts = [ops.put(places.holds + holds.COPY + prefix) for places in spaces]
     if client.txn([ops.missing(each, prefix=True) for each in signs], puts).succeeded:
         return

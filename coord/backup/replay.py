@@ -8,9 +8,10 @@ from pathlib import Path
 
 import attrs
 
-from coord.backup.archive import Archive, Entries, entry_hash
+from coord.backup.archive import Archive
 from coord.backup.catalog import ObjectName, Span, spans_of, time_text
 from coord.backup.description import Listing
+from coord.backup.entries import Chain
 from coord.backup.scratch import ScratchStore
 from coord.errors import Corruption, ErrorCode, Misuse, NotDone, ProtocolError
 from coord.protocol.codec import decode_batch
@@ -179,11 +180,7 @@ def _newest(spans: list[Span], cluster: int) -> Span:
 
 
 def _damage(archive: Archive, logs: list[ObjectName]) -> Iterator[str]:
-    for log in logs:
-        try:
-            archive.read_entries(log)
-        except Corruption as error:
-            yield str(error)
+    return (str(found) for _, found in archive.read_current(logs) if isinstance(found, Corruption))
 
 
 class _Replay:
@@ -218,7 +215,7 @@ class _Replay:
         return self.store
 
     def _apply(self, logs: list[ObjectName], last: int, revision: int, until: int | None) -> None:
-        store, chain = self.store, _Chain(self._archive.read_entries(self._snapshot))
+        store, chain = self.store, Chain(self._archive.read_entries(self._snapshot).link)
         store.stop_revision = revision
         if store.revision == revision:
             return
@@ -240,25 +237,6 @@ class _Replay:
             if is_at_end and log.revision not in (0, store.revision):
                 raise Corruption(f"{log} leads to revision {store.revision}, not {log.revision}")
             self._scratch.make_room()
-
-
-class _Chain:
-    """Checks that objects, in the order of their first entries, are of one history."""
-
-    def __init__(self, snapshot: Entries) -> None:
-        self._hashes = {snapshot.link.index: snapshot.link.digest} if snapshot.link else {}
-
-    def add(self, log: ObjectName, entries: Entries) -> None:
-        """Raise Corruption if an entry, or the one before them, differs in another object."""
-        numbered = enumerate(entries.payloads, log.first)
-        own = {index: entry_hash(payload) for index, payload in numbered if payload}
-        if entries.link:
-            own[entries.link.index] = entries.link.digest
-        for index, digest in own.items():
-            if self._hashes.setdefault(index, digest) != digest:
-                raise Corruption(f"{log} is of another history: its entry {index} differs")
-        oldest = min(own, default=0)
-        self._hashes = {index: each for index, each in self._hashes.items() if index >= oldest}
 
 
 def _reads_before(ops: Iterable[object], revision: int) -> bool:

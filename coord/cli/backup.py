@@ -25,13 +25,14 @@ from coord.cli.backup_source import (
 )
 from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import Corruption, ErrorCode, MaybeDone, Unavailable
+from coord.errors import Corruption, MaybeDone, Unavailable
 from coord.node.server.logging import echo, make_log, report_to
 from coord.process.clock import SystemClock
 from coord.workers.jobs.holds import RESTORE, hold_text
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 
 _RETRY_MS = 1_000
+_ONCE_MERGE_S = 30.0  # somebody waits for the command, and the next one goes on
 _DAY_MS = 86_400_000
 _RETENTION_MS_MIN = 600_000
 
@@ -100,28 +101,19 @@ def follow(
     click.get_current_context().call_on_close(echo.finish)
     follower = Follower(client, archive, Wishes(retention_ms, take_over, accept_loss), report)
     if once:
-        click.echo(f"saved up to {time_text(_step(follower))} in {archive.place}")
+        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {archive.place}")
+        follower.tidy(_ONCE_MERGE_S)
         if follower.fork:
             raise Corruption(f"{archive.place} has a second writer: {follower.fork}")
         return
     while True:
         try:
-            _step(follower)
+            follower.step()
+            follower.start_tidying()
             time.sleep(interval_ms / 1000)
         except (Unavailable, MaybeDone) as error:
             report("backup interrupted", {"reason": str(error)})
             time.sleep(max(interval_ms, _RETRY_MS) / 1000)
-
-
-def _step(follower: Follower) -> int:
-    """Return up to when it has saved; name the step that helps if the cluster is too old."""
-    try:
-        return follower.step().unix_ms
-    except coord.Refused as error:
-        if error.code is not ErrorCode.NOT_SUPPORTED:
-            raise
-        helps = "upgrade the members; for the embedded store, run `coord embedded stop`"
-        raise coord.Refused(f"{error}; {helps}", error.code) from None
 
 
 @backup.command(name="status")

@@ -86,14 +86,6 @@ def test_a_copy_is_refused_beside_a_worker_even_if_its_keys_were_deleted(
             client.delete(places.workers, prefix=True)
 
 
-def test_a_copy_is_refused_beside_a_worker_that_does_not_register(
-    client: coord.Client, places: KeyLayout
-) -> None:
-    client.put(Keys(places.space).mover + b"1")
-    with pytest.raises(NotDone, match="mover/1"):
-        copy(client, places)
-
-
 def test_a_restore_finds_the_spaces_of_celery() -> None:
     plain, shop = Keys(space_prefix("")), Keys(space_prefix("a/shop"))
     snapshot = saved(plain.declared("mail"), shop.delayed + b"1", b"celery-notes/queue/a")

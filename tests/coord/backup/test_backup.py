@@ -5,109 +5,28 @@ import json
 import random
 import time
 from pathlib import Path
-from typing import Any
 from unittest.mock import patch
 
 import pytest
-from click.testing import CliRunner
 
 from coord.backup import follower, replay, scratch
-from coord.backup.archive import Archive, Entries
+from coord.backup.archive import Archive
 from coord.backup.catalog import Kind, time_text
-from coord.backup.follower import Follower
-from coord.backup.keeper import Wishes
-from coord.cli.connection import Connector
-from coord.cli.main import main
-from coord.client import ops
+from coord.backup.entries import Entries
 from coord.diagnostics.cluster_facts import ClusterFacts
 from coord.diagnostics.cluster_findings import cluster_findings
 from coord.diagnostics.members import Member
 from coord.errors import Corruption, ErrorCode, Misuse, NotDone, Unavailable, error_from
 from coord.protocol import limits
 from coord.protocol import requests as op
-from coord.protocol.frames import ReadFrame, ReadReply
 from coord.protocol.model import KeyValue
 from coord.simulation.cluster.harness import lone_node
 from coord.wal.identity import IDENTITY_NAME
 from coord.wal.spool import Spool
+from tests.coord.backup.one_node import DAY_MS, START_MS, Cluster, faults, objects
 
 GOLDEN = Path(__file__).parents[2] / "golden/backup-1.json"
-START_MS = 1_700_000_000_000
-DAY_MS = 86_400_000
 KEY = "ab" * 32
-
-
-class Cluster:
-    """One node, and the calls of a client that a backup makes."""
-
-    def __init__(self, **settings):
-        self.lone = lone_node.LoneNode(**settings)
-        self.unix_ms, self.events = START_MS, []
-        self.lone.node.parts.vitals.unix_ms = lambda: self.unix_ms
-        self.store = self.lone.node.parts.applying.store
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        pass
-
-    def write(self, *ops):
-        self.unix_ms += 1000
-        return checked(self.lone.write(*ops)[-1])
-
-    def read(self, request):
-        frame = self.lone.ask(ReadFrame(1, False, (request,)))[-1]
-        assert isinstance(frame, ReadReply)
-        return checked(frame.replies[0])
-
-    def put(self, key, value=b""):
-        return self.write(op.Put(key, value))
-
-    def get(self, key, **options):
-        return self.read(ops.get(key, **options))
-
-    def txn(self, success):
-        return self.write(op.Txn((), tuple(success)))
-
-    def time_to_live(self, lease):
-        return self.read(op.LeaseTimeToLive(lease))
-
-    def status(self):
-        return self.read(op.Status())
-
-    def read_log(self, first=0, endpoint=None):
-        return self.read(op.ReadLog(first))
-
-    def snapshot_part(self, snapshot, part, endpoint):
-        return self.read(op.SnapshotNext(snapshot, part))
-
-    def report(self, event, _fields):
-        self.events.append(event)
-
-    def follower(self: Any, archive, retention_ms=None, **wishes):
-        return Follower(self, archive, Wishes(retention_ms, **wishes), self.report)
-
-    def command(self: Any, *args):
-        return CliRunner().invoke(main, list(map(str, args)), obj=Connector(lambda *_: self))
-
-    def is_restored(self, archive, revision):
-        store = replay.restore(archive, revision=revision).store
-        return replay.keys_hash(store) == self.read(op.HashState(revision)).digest
-
-
-def checked(reply):
-    if isinstance(reply, op.ErrorReply):
-        raise error_from(ErrorCode(reply.code), reply.detail)
-    return reply
-
-
-def faults(archive):
-    return list(replay.verify(archive, archive.listing()))
-
-
-def objects(archive, kind):
-    return sorted(name for name in archive.names() if name.kind is kind)
 
 
 @pytest.fixture
@@ -291,6 +210,7 @@ def test_retention_keeps_the_whole_period_and_other_files(cluster, archive):
     for _ in range(12):
         cluster.unix_ms += DAY_MS // 2
         following.step()
+        following.tidy()
     (span,) = replay.list_spans(archive)
     assert 2 * DAY_MS <= cluster.unix_ms - span.start.unix_ms <= 3.1 * DAY_MS
     assert min(name.unix_ms for name in archive.names()) == span.start.unix_ms
@@ -411,13 +331,14 @@ def test_only_an_explicit_option_shortens_the_retention(cluster, archive, is_rec
         cluster.unix_ms += 9 * DAY_MS
     if not is_recorded:  # as after 0.4.0
         archive.delete_records(archive.listing().stored)
-    before = set(archive.names())
-    cluster.follower(archive).step()
-    assert before <= set(archive.names())
+    before = objects(archive, Kind.SNAPSHOT)
+    cluster.follow(archive)
+    (span,) = replay.list_spans(archive)
+    assert span.snapshots[:-1] == before
     assert ("retention is not recorded" in cluster.events) != is_recorded
-    cluster.follower(archive, DAY_MS).step()
+    cluster.follow(archive, DAY_MS)
     assert "deleting expired objects" in cluster.events
-    cluster.follower(archive, 60 * DAY_MS).step()
+    cluster.follow(archive, 60 * DAY_MS)
     assert (len(objects(archive, Kind.SNAPSHOT)), faults(archive)) == (2, [])
 
 
