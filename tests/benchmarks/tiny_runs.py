@@ -188,6 +188,7 @@ RUNS = (
 )  # fmt: skip
 
 NOT_RUN = {
+    "backup_month": "needs SeaweedFS",
     "celery_suites": "takes an hour",
     "chart": "needs root",
     "figures": "rewrites the docs, and needs all peers; RUNS has both comparisons that it reads",
