@@ -20,7 +20,7 @@ from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.credentials import Access
 from coord.config import address_fault
-from coord.django.commits import enqueue_at_commit, on_commit, open_transaction, take_shortcut
+from coord.django.commits import enqueue_at_commit, on_commit, open_transaction
 from coord.django.framework import (
     IS_BACKPORT,
     MAIN,
@@ -48,6 +48,7 @@ from coord.django.results import (
 )
 from coord.django.running import job_function
 from coord.django.schedules import check_schedules, scheduled_tasks
+from coord.django.shortcut import take_shortcut
 from coord.django.signals import send, send_async
 from coord.django.signatures import misfit
 from coord.errors import Misuse
@@ -238,14 +239,12 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             call.options.order or (call.options.unique and is_for_all and not app.is_borrowed)
         )
 
-        def committed() -> None:
-            exists, job_id = take_shortcut(app, row_id, using, is_ordered=is_ordered)
-            if exists:
-                self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
+        def committed(job_id: JobId | None) -> None:
+            self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
 
         if not (connections[using].in_atomic_block or transaction.get_autocommit(using)):
             return pending, self.enqueued(task, call, row_id)  # nothing tells of a manual commit
-        transaction.on_commit(committed, using, robust=True)
+        take_shortcut(app, row_id, using, is_ordered=is_ordered, then=committed)
         return pending, self._new_result(task, call, row_id)
 
     def enqueued(self, task: Any, call: Call[Any], job_id: str) -> Any:

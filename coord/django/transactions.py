@@ -7,8 +7,8 @@ from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
 
 from coord.django import framework
 from coord.django.backend import Backend
-from coord.django.commits import take_shortcut
 from coord.django.rollbacks import unless_undone
+from coord.django.shortcut import take_shortcut
 from coord.workers.app.function import JobType
 from coord.workers.facade.app import App
 from coord.workers.jobs.quota_guard import accepted_work
@@ -53,7 +53,7 @@ def enqueue_in_transaction(
         app, call = cast("App", task.app), task.call(*args, **kwargs)
         pending = Outbox(app).add(connections[using], call)
         if call.options.order is None:
-            transaction.on_commit(lambda: take_shortcut(app, pending.id, using), using, robust=True)
+            take_shortcut(app, pending.id, using)
         return pending
     if isinstance(backend := task.get_backend(), Backend):
         return backend.add_to_outbox(task, args, kwargs, using)[0]
@@ -62,7 +62,7 @@ def enqueue_in_transaction(
 
 
 def create_outbox(table: str = TABLE) -> Any:
-    """Return the operation of a migration that creates the table of an outbox."""
+    """Return the operation of a migration that creates the table of an outbox, or updates it."""
 
     def create(apps: object, editor: Any) -> None:
         if editor.connection.vendor in DIALECTS:  # others can still use the rest of coord

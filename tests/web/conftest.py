@@ -12,6 +12,7 @@ import pytest
 
 from coord.testing.local_cluster import started_cluster, stop
 from tests.databases import Database, is_installed, started_database
+from tests.web.outbox_shop import Shop
 
 HERE = Path(__file__).parent
 IS_INSTALLED = all(map(importlib.util.find_spec, ("django", "litestar", "sentry_sdk")))
@@ -39,6 +40,17 @@ def server() -> Iterator[Callable[[str], Database]]:
             return started[kind]
 
         yield get
+
+
+@pytest.fixture
+def shop(request, server, endpoints, tmp_path):
+    (tmp_path / "db").touch()
+    made = Shop(
+        f"sqlite:///{tmp_path}/db" if request.param == "sqlite" else server(request.param).url,
+        endpoints,
+    )
+    with made.app:
+        yield made
 
 
 @pytest.fixture

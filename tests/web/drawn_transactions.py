@@ -58,11 +58,11 @@ def in_django(seed):
     django.setup()
     tasks = importlib.import_module("shop.tasks")
 
-    from coord.django import commits, enqueue_in_transaction, enqueue_on_commit, get_app
+    from coord.django import enqueue_in_transaction, enqueue_on_commit, get_app, shortcut
     from coord.django.framework import MAIN
     from coord.workers import Outbox, Relay, State
 
-    commits.SHORTCUT_S = 60  # also on a busy machine, each commit takes the shortcut
+    shortcut.SHORTCUT_S = 60  # also on a busy machine, each commit takes the shortcut
     app, signalled, by_task = get_app(), [], set()
     relay = Relay(Outbox(app), "django:default")
     native = app.job(name="native")(lambda args: None)

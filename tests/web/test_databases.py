@@ -3,7 +3,6 @@
 import asyncio
 import sqlite3
 import threading
-import uuid
 from contextlib import closing
 
 import aiosqlite
@@ -16,40 +15,12 @@ from sqlalchemy.orm import Session
 
 from coord.errors import Misuse, Unavailable
 from coord.testing.local_cluster import wait_for
-from coord.workers import App, Outbox, Relay, State, Unique
+from coord.workers import App, Outbox, Relay, Unique
 from coord.workers.outbox.databases import connector, execute
+from tests.web.outbox_shop import DRIVERS, Shop
 
 pytestmark = pytest.mark.integration
 KINDS = ("sqlite", "postgresql", "mysql")
-DRIVERS = {"sqlite": "pysqlite", "postgresql": "psycopg", "mysql": "pymysql"}
-
-
-class Shop:
-    def __init__(self, url, endpoints):
-        name = f"t{uuid.uuid4().hex}"
-        self.url, self.app = url, App(endpoints, space=f"{name}/")
-        self.ship = self.app.job(name="ship")(lambda order: None)
-        self.outbox = Outbox(self.app, name)
-        self.relay = Relay(self.outbox, url)
-        self.relay.create_table()
-        self.relay.create_table()
-
-    def by(self, driver):
-        return self.url.replace("://", f"+{driver}://")
-
-    def orders(self):
-        return [found.args["order"] for found in self.app.jobs.every("default", State.READY)]
-
-
-@pytest.fixture
-def shop(request, server, endpoints, tmp_path):
-    (tmp_path / "db").touch()
-    made = Shop(
-        f"sqlite:///{tmp_path}/db" if request.param == "sqlite" else server(request.param).url,
-        endpoints,
-    )
-    with made.app:
-        yield made
 
 
 @pytest.mark.parametrize("shop", KINDS, indirect=True)

@@ -17,6 +17,7 @@ from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from coord.workers.outbox.databases import Connect, descriptor_of, dialect_of, discard, execute
+from coord.workers.outbox.rows import READ_COMMITTED
 
 R = TypeVar("R")
 TIMEOUT_S = 10.0
@@ -148,8 +149,7 @@ class TimedConnection:
         dialect, limit_s = dialect_of(connection), self._timeout_s
         idle_s = IDLE_FACTOR * limit_s
         if dialect != "sqlite":
-            # At a higher level, relays fail each other, and MySQL's locks hold up the writers.
-            execute(connection, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            execute(connection, READ_COMMITTED)
         if dialect == "postgresql":
             execute(connection, _POSTGRES_LIMITS.format(ceil(limit_s * 1e3), ceil(idle_s * 1e3)))
         elif dialect == "mysql":  # which has no settings for one transaction

@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib
+import importlib.util
 import inspect
 import itertools
 import re
@@ -10,7 +11,7 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from coord.client.portal import Portal
 from coord.errors import ErrorCode, Misuse
@@ -26,6 +27,8 @@ _DRIVERS = {
 }  # fmt: skip
 _MARKS = {"sqlite3": "?", "aiosqlite": "?", "mariadb": "?", "asyncpg": "${}", "sqlalchemy": ":p{}"}
 _ASYNC = ("aiosqlite", "asyncpg", "aiomysql", "asyncmy")
+_MYSQL = ("mysql", "mariadb")
+_NUMBERS = ("_timeout", "client_flag", "max_allowed_packet", "port")  # options of PyMySQL
 _CLOSE_S = 5.0
 _SQLITE_WAIT_S = 30.0
 _SQLITE_FILE = "SELECT file FROM pragma_database_list WHERE name = 'main'"
@@ -298,9 +301,8 @@ def _splits_password(scheme: str, rest: str) -> bool:
     if not scheme.startswith(("postgres", "mysql", "mariadb")):
         return False
     url = urlsplit(re.sub(r"[][]", "", rest))  # SQLAlchemy allows brackets in a password
-    is_parsed_here = scheme in ("mysql", "mariadb") and not url.query
     return ("+" not in scheme and "@" in url.path) or (
-        "@" in (url.password or "") and not is_parsed_here
+        "@" in (url.password or "") and not _is_for_pymysql(scheme, url)
     )
 
 
@@ -317,15 +319,8 @@ def _from_url(scheme: str, rest: str) -> Connect:
         return partial(library("sqlite3").connect, path, timeout=_SQLITE_WAIT_S)
     if scheme in ("postgres", "postgresql"):
         return partial(library("psycopg").connect, f"postgresql:{rest}", **_UNPREPARED["psycopg"])
-    if scheme in ("mysql", "mariadb") and not (url := urlsplit(rest)).query:
-        user, password, name = (
-            unquote(each or "") for each in (url.username, url.password, url.path)
-        )
-        return partial(
-            library("pymysql").connect,
-            host=url.hostname, port=url.port or 3306, user=user, password=password,
-            database=name[1:],
-        )  # fmt: skip
+    if scheme in _MYSQL and _is_for_pymysql(scheme, url := urlsplit(rest)):
+        return _of_pymysql(url)
     sqlalchemy = library("sqlalchemy")
     try:
         dialect = sqlalchemy.make_url(f"{scheme}:{rest}").get_dialect()
@@ -338,6 +333,26 @@ def _from_url(scheme: str, rest: str) -> Connect:
         return connector(create(f"{scheme}:{rest}", poolclass=sqlalchemy.NullPool, **options))
     except sqlalchemy.exc.ArgumentError:  # its text may have the password
         raise Misuse(f"{scheme}: no URL of a database", ErrorCode.INVALID_OPTION) from None
+
+
+def _is_for_pymysql(scheme: str, url: SplitResult) -> bool:
+    """Tell whether a URL names no driver, and its options cannot be meant for mysqlclient."""
+    has_other = url.query and all(map(importlib.util.find_spec, ("MySQLdb", "sqlalchemy")))
+    return scheme in _MYSQL and not has_other
+
+
+def _of_pymysql(url: SplitResult) -> Connect:
+    connect = importlib.import_module("pymysql").connect
+    user, password, path = (unquote(each or "") for each in (url.username, url.password, url.path))
+    given = {"host": url.hostname, "port": url.port or 3306, "database": path[1:]}
+    given |= {"user": user, "password": password}
+    for name, text in parse_qsl(url.query):
+        if name not in inspect.signature(connect).parameters:
+            raise Misuse(f"PyMySQL has no option {name!r:.100}", ErrorCode.INVALID_OPTION)
+        flag = {"true": True, "false": False, "1": True, "0": False}.get(text.lower())
+        is_text = flag is None or "password" in name
+        given[name] = int(text) if name.endswith(_NUMBERS) else text if is_text else flag
+    return partial(connect, **given)
 
 
 def _of_django(connections: Any, alias: str) -> Any:

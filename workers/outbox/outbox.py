@@ -3,7 +3,7 @@
 import asyncio
 import time
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Any, Generic, TypeVar
 
@@ -35,7 +35,16 @@ from coord.workers.outbox.databases import (
     is_local_engine,
 )
 from coord.workers.outbox.receipts import await_receipt, enqueue_rows, receipts_of
-from coord.workers.outbox.rows import TABLE, Row, Table, encode_row, is_row_id, keys_of, stored_row
+from coord.workers.outbox.rows import (
+    READ_COMMITTED,
+    TABLE,
+    Row,
+    Table,
+    encode_row,
+    is_row_id,
+    keys_of,
+    stored_rows,
+)
 
 R = TypeVar("R")
 RELAY_WAIT_MS = 10_000  # for a row that cannot be read here; a relay polls each second
@@ -88,8 +97,10 @@ class Pending(Generic[R]):
             return await self._enqueue(await asyncio.to_thread(self._read, database))
         with _reading():
             async with asyncio.timeout(TIMEOUT_S), database.connect() as connection:
+                if dialect_of(connection) != "sqlite":
+                    await execute_async(connection, READ_COMMITTED)
                 found = await execute_async(connection, self._table.read(1), [self.id])
-        return await self._enqueue(stored_row(found))
+        return await self._enqueue(stored_rows(found).get(self.id))
 
     def enqueue(self, database: Any = None, *, read_row: bool = True) -> JobHandle[R]:
         """Enqueue it now, blocking; see `enqueue_async`."""
@@ -110,7 +121,10 @@ class Pending(Generic[R]):
     def _read(self, database: Any) -> Row | None:
         connect = connector(database)
         with _reading(), closing(connect()) as connection:
-            return stored_row(execute(connection, self._table.read(1), [self.id]))
+            if dialect_of(connection) != "sqlite":
+                connection.commit()  # what has set it up
+                execute(connection, READ_COMMITTED)
+            return stored_rows(execute(connection, self._table.read(1), [self.id])).get(self.id)
 
     async def _unread(self, *, is_vouched: bool) -> AsyncJobHandle[R]:
         """Without the database, only the caller's word or a relay's receipt proves the commit."""
@@ -119,7 +133,7 @@ class Pending(Generic[R]):
         store = await self._app.store()
         timer = store.site.timer
         if self._app.is_borrowed:  # in the test kit, no time passes by itself
-            found = await enqueue_ahead(store, self.id, None)
+            found = (await receipts_of(store, [self.id])).get(self.id)
         else:
             late = timer.until(timer.now_unix_ms() + RELAY_WAIT_MS)
             found = await unless(late, await_receipt(store, self.id), None)
@@ -132,30 +146,31 @@ class Pending(Generic[R]):
 
     async def _enqueue(self, row: Row | None) -> AsyncJobHandle[R]:
         store = await self._app.store()
-        if (found := await enqueue_ahead(store, self.id, row)) is None:
-            detail = f"the row {self.id} was rolled back, or is not committed yet"
+        found = (await enqueue_ahead(store, {self.id: row})).get(self.id)
+        if not isinstance(found, JobId):
+            detail = found or f"the row {self.id} was rolled back, or is not committed yet"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return AsyncJobHandle(store, found, self._returns, codecs=self._app.codecs)
 
 
-async def enqueue_ahead(store: JobStore, row_id: str, row: Row | None) -> JobId | None:
-    """Enqueue a row ahead of the relay, and return its job; None if it was never committed.
+async def enqueue_ahead(store: JobStore, rows: Mapping[str, Row | None]) -> dict[str, JobId | str]:
+    """Enqueue rows ahead of the relay; return their jobs, or why the cluster refuses them.
+
+    Rows that were never committed are left out, and so are those behind a refused one of their key.
 
     Args:
         store: the jobs of the space.
-        row_id: the id of the row.
-        row: what the database has under that id. If it has nothing, a relay may have been faster,
+        rows: what the database has under each id. If it has nothing, a relay may have been faster,
             and has then left a receipt before it deleted the row.
 
     Raises:
-        Misuse: the cluster refuses the row.
-        CoordError: it may not be enqueued yet.
+        CoordError: they may not be enqueued yet.
     """
-    if row is None:
-        return (await receipts_of(store, [row_id])).get(row_id)
-    found = (await enqueue_rows(store, [row], is_ahead=True))[row_id]
-    if not isinstance(found, JobId):
-        raise Misuse(found, ErrorCode.INVALID_OPTION)
+    found: dict[str, JobId | str] = {}
+    if gone := [row_id for row_id, row in rows.items() if row is None]:
+        found |= await receipts_of(store, gone)
+    if stored := [row for row in rows.values() if row is not None]:
+        found |= await enqueue_rows(store, stored, is_ahead=True)
     return found
 
 
@@ -180,7 +195,7 @@ class Outbox:
         self.table = Table(table)
 
     def create_table(self, connection: Any) -> None:
-        """Create the table, and on PostgreSQL its trigger, unless they exist."""
+        """Create the table and on PostgreSQL its trigger, or bring them up to date."""
         connection = bound(_of_kind(connection, "create_table"), self.table.name)
         for statement in self.table.create(dialect_of(connection)):
             execute(connection, statement)

@@ -22,15 +22,18 @@ from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, Tim
 from coord.workers.outbox.databases import connector, database_name, execute, is_local_engine
 from coord.workers.outbox.outbox import Outbox, refusal
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
-from coord.workers.outbox.rows import Row, decode_row, short_hash, split_keys
+from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, short_hash, split_keys
 from coord.workers.overview.relays import REPORT_S, RelayReport, write_report
 
 R = TypeVar("R")
-BATCH_ROWS = 500  # with their receipts, they fit into one transaction of the cluster
 BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # then a row is tried again: a new release may know its job
 STUCK_S = 2.0  # rows wait so long behind one that another relay does not let go
 OTHER_SPACE = "it is for another space, whose relay has not taken it"
+_OUTDATED = (
+    "the trigger of %s is outdated: it slows large commits down, and fails serializable ones. Run "
+    "`coord outbox create`, or `manage.py migrate` in Django; the application can go on meanwhile"
+)
 _ERROR_CHARS_MAX = 1_000
 
 log = logging.getLogger("coord.workers")
@@ -94,6 +97,7 @@ class Relay:
         self._every_s, self._receipts_ms = every_s, receipts_ms
         self._name = "@".join(filter(None, (self._table.name, database_name(database))))
         self._next_report_s = 0.0
+        self._has_checked_table = False
         self._left: set[str] = set()
         """The rows of the last batch that waited for another relay."""
         self._connection: TimedConnection | None = None
@@ -154,7 +158,7 @@ class Relay:
         self._woken.set()
 
     def create_table(self) -> None:
-        """Create the table, unless it exists."""
+        """Create the table, or bring an existing one up to date."""
         self._alone(self._outbox.create_table)
 
     def waiting(self) -> list[Waiting]:
@@ -241,6 +245,10 @@ class Relay:
     def _batch(self, connection: TimedConnection) -> list[tuple[Row, JobId]] | None:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
         table, dialect, now_us = self._table, connection.begin(), time.time_ns() // 1000
+        if dialect == "postgresql" and not self._has_checked_table:
+            if connection.execute(table.outdated_trigger):
+                log.warning(_OUTDATED, table.name)
+            self._has_checked_table = True
         sizes = connection.execute(table.take(dialect, BATCH_ROWS), [now_us, self._space])
         before = accumulate((size for _, size in sizes), initial=0)
         ids = [row for (row, _), sum_ in zip(sizes, before, strict=False) if sum_ < BATCH_BYTES]

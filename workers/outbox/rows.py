@@ -17,6 +17,9 @@ from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.order import order_limit
 
 TABLE = "coord_outbox"
+BATCH_ROWS = 500  # with their receipts, they fit into one transaction of the cluster
+READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+"""For all our own transactions. At a higher level, even their reads fail or hold up writers."""
 _NAME = re.compile(r"([A-Za-z_]\w{0,50}\.)?[A-Za-z_]\w{0,50}", re.ASCII)
 # A row begins with hashes of its space and its keys. Their fixed width lets plain SQL read them.
 _HASH_CHARS = 16
@@ -26,6 +29,7 @@ _KEYS_AT = len(_SPACE) + _HASH_CHARS + 1
 _NAMES_SPACE = "SUBSTR(job, 3, 5) = 'space'"
 _IN_SPACE = f"(NOT {_NAMES_SPACE} OR SUBSTR(job, {len(_SPACE) + 1}, {_HASH_CHARS}) = ?)"
 _HAS_KEYS = f"SUBSTR({{}}job, {_KEYS_AT + 3}, 4) = 'keys'"
+_BY_ADDRESS = "STRPOS(prosrc, 'ctid') > 0"
 _POSTGRES_NOW_US = "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000000 AS BIGINT)"
 
 
@@ -47,7 +51,7 @@ class Table:
     name: str = field(default=TABLE, converter=_checked)
 
     def create(self, dialect: str) -> list[str]:
-        """Return the statements that create the table, unless it exists."""
+        """Return the statements that create the table, or bring an existing one up to date."""
         schema, dot, table = self.name.rpartition(".")
         columns = (
             "id VARCHAR(32) NOT NULL PRIMARY KEY, created_us BIGINT NOT NULL,"
@@ -57,26 +61,50 @@ class Table:
         start, index = f"CREATE TABLE IF NOT EXISTS {self.name}", f"{table}_created"
         if dialect == "mysql":
             return [f"{start} ({columns}, INDEX {index} (created_us)) ENGINE=InnoDB"]
-        on = (
-            f"{schema}{dot}{index} ON {table}" if dialect == "sqlite" else f"{index} ON {self.name}"
-        )
-        trigger = [self._commit_trigger()] if dialect == "postgresql" else []
-        return [f"{start} ({columns})", f"CREATE INDEX IF NOT EXISTS {on} (created_us)", *trigger]
+        if dialect == "sqlite":
+            indexing = f"CREATE INDEX IF NOT EXISTS {schema}{dot}{index} ON {table} (created_us)"
+            return [f"{start} ({columns})", indexing]
+        return [f"{start} ({columns})", self._postgres_additions(index)]
 
-    def _commit_trigger(self) -> str:
-        """Return the statement that gives rows with keys the time of their commit."""
-        return f"""DO $outer$ BEGIN IF NOT EXISTS (
-            SELECT FROM pg_trigger
-            WHERE tgrelid = to_regclass('{self.name}') AND tgname = 'coord_commit_time'
-        ) THEN
-            CREATE OR REPLACE FUNCTION {self.name}_committed() RETURNS trigger AS $body$ BEGIN
-                UPDATE {self.name} SET created_us = {_POSTGRES_NOW_US} WHERE id = NEW.id;
-                RETURN NULL;
-            END $body$ LANGUAGE plpgsql;
-            CREATE CONSTRAINT TRIGGER coord_commit_time AFTER INSERT ON {self.name}
-            DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN ({_HAS_KEYS.format("NEW.")})
-            EXECUTE FUNCTION {self.name}_committed();
-        END IF; END $outer$"""
+    def _postgres_additions(self, index: str) -> str:
+        """Return the statement for the index, and the trigger that notes the time of a commit.
+
+        It asks what exists, because even IF NOT EXISTS would wait for writers, and hold up others.
+
+        The trigger must not search. A scan is slow in a large commit, and under SERIALIZABLE both a
+        scan and an index lock what other writers change. So it names the row by its address.
+        """
+        return f"""DO $outer$ BEGIN
+            IF NOT EXISTS (
+                SELECT FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
+                WHERE indrelid = to_regclass('{self.name}') AND relname = LOWER('{index}')
+            ) THEN
+                CREATE INDEX IF NOT EXISTS {index} ON {self.name} (created_us);
+            END IF;
+            IF NOT EXISTS ({self._trigger} AND {_BY_ADDRESS}) THEN
+                CREATE OR REPLACE FUNCTION {self.name}_committed() RETURNS trigger AS $body$ BEGIN
+                    UPDATE {self.name} SET created_us = {_POSTGRES_NOW_US} WHERE ctid = NEW.ctid;
+                    RETURN NULL;
+                END $body$ LANGUAGE plpgsql SET enable_seqscan = off SET enable_tidscan = on;
+            END IF;
+            IF NOT EXISTS ({self._trigger}) THEN
+                CREATE CONSTRAINT TRIGGER coord_commit_time AFTER INSERT ON {self.name}
+                DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN ({_HAS_KEYS.format("NEW.")})
+                EXECUTE FUNCTION {self.name}_committed();
+            END IF;
+        END $outer$"""
+
+    @property
+    def _trigger(self) -> str:
+        return (
+            "SELECT 1 FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid"
+            f" WHERE tgrelid = to_regclass('{self.name}') AND tgname = 'coord_commit_time'"
+        )
+
+    @property
+    def outdated_trigger(self) -> str:
+        """On PostgreSQL, selects a row if `create` would replace the trigger's function."""
+        return f"{self._trigger} AND NOT {_BY_ADDRESS}"
 
     def for_sqlalchemy(self, metadata: Any) -> Any:
         """Return the same table as `create` makes, as a part of SQLAlchemy's metadata."""
@@ -234,9 +262,6 @@ def decode_row(text: str) -> NewJob | None:
     return NewJob(row.queue, job, row.priority, row.when_taken, row.wait_max_ms)
 
 
-def stored_row(found: Sequence[Sequence[Any]]) -> Row | None:
-    """Return the row that `Table.read` has selected for one id; None if there is none."""
-    for row, time_us, text in found:
-        if (new := decode_row(text)) is not None:
-            return Row(row, time_us, new)
-    return None
+def stored_rows(found: Sequence[Sequence[Any]]) -> dict[str, Row]:
+    """Return the rows with a job that `Table.read` has selected, by id."""
+    return {row: Row(row, us, new) for row, us, text in found if (new := decode_row(text))}

@@ -83,7 +83,7 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
 @outbox.command(name="create")
 @_with_relay
 def create(relay: Relay) -> int:
-    """Create the table in DATABASE, unless it exists.
+    """Create the table in DATABASE, or bring an existing one up to date.
 
     \b
     Example:

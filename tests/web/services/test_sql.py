@@ -15,8 +15,8 @@ from alembic.migration import MigrationContext
 from coord.testing.local_cluster import wait_for
 from coord.workers import App, Kit, Relay, Unique
 from tests.databases import started_pooler
-from tests.web.test_databases import DRIVERS, KINDS
-from tests.web.test_databases import shop as shop
+from tests.web.outbox_shop import DRIVERS
+from tests.web.test_databases import KINDS
 
 
 def relay_with_two(shop, database):

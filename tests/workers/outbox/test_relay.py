@@ -13,8 +13,7 @@ from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, W
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.databases import database_name
-from coord.workers.outbox.relay import BATCH_ROWS
-from coord.workers.outbox.rows import decode_row, encode_row
+from coord.workers.outbox.rows import BATCH_ROWS, decode_row, encode_row
 from coord.workers.overview.relays import RelayReport, read_reports, relay_findings
 
 app = App()

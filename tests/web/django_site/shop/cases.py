@@ -20,6 +20,7 @@ from django.core import checks
 from django.core.management import CommandError, call_command
 from django.db import DatabaseError, connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
+from django.test.utils import CaptureQueriesContext
 from shop import tasks
 
 from coord.django import (
@@ -34,6 +35,7 @@ from coord.django import (
 )  # fmt: skip
 from coord.django.commits import enqueue_at_commit
 from coord.django.framework import IS_BACKPORT, MAIN
+from coord.django.models import OutboxRow
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers import (
     AsyncKit,
@@ -469,7 +471,7 @@ class PlainEnqueue(TransactionTestCase):
                 tasks.echo.using(queue_name="stray").enqueue()
 
     def test_a_refused_row_does_not_leave_later_ones_to_the_relay(self):
-        full = mock.patch("coord.django.commits.enqueue_ahead", side_effect=Misuse("no room"))
+        full = mock.patch("coord.django.shortcut.enqueue_ahead", return_value={"row": "no room"})
         with (
             with_options(enqueue="outbox", space="full/"),
             full as tried,
@@ -483,7 +485,7 @@ class PlainEnqueue(TransactionTestCase):
         closed = Unavailable("the client was closed", ErrorCode.STOPPING)
         with (
             with_options(enqueue="outbox", space="ending/"),
-            mock.patch("coord.django.commits.enqueue_ahead", side_effect=closed),
+            mock.patch("coord.django.shortcut.enqueue_ahead", side_effect=closed),
             self.assertLogs("coord.django") as logs,
         ):
             tasks.echo.enqueue()
@@ -497,12 +499,39 @@ class PlainEnqueue(TransactionTestCase):
             await asyncio.Event().wait()
 
         with with_options(enqueue="outbox"):
-            with mock.patch("coord.django.commits.enqueue_ahead", silent), transaction.atomic():
+            with mock.patch("coord.django.shortcut.enqueue_ahead", silent), transaction.atomic():
                 results = [tasks.echo.enqueue(number) for number in range(3)]
             assert (len(calls), job_id_of(results[0])) == (1, None)
             assert [tasks.echo.get_result(each.id) for each in results] == results
             assert Relay(Outbox(get_app()), "django:default").run_once() == 3
             assert [tasks.echo.get_result(each.id) for each in results] == results
+
+    def test_a_large_commit_is_read_and_enqueued_in_batches(self):
+        heard = []
+        signals.task_enqueued.connect(note := lambda task_result, **_: heard.append(task_result))
+        self.addCleanup(signals.task_enqueued.disconnect, note)
+        with (
+            with_options(enqueue="outbox", space=f"{settings.SCRATCH.name}.large/"),
+            mock.patch.multiple("coord.django.shortcut", BATCH_ROWS=20, SHORTCUT_S=60),
+            CaptureQueriesContext(connections["default"]) as queries,
+        ):
+            with transaction.atomic():
+                with transaction.atomic():
+                    tasks.echo.enqueue("never")
+                    transaction.set_rollback(True)
+                results = [tasks.echo.enqueue(number) for number in range(50)]
+            assert sum("WHERE id IN" in each["sql"] for each in queries) == 3
+            assert [each.id for each in heard] == [each.id for each in results]
+            jobs = get_app().jobs.every("default", State.READY)
+            assert [each.args["args"] for each in jobs] == [[number] for number in range(50)]
+
+    def test_flush_deletes_the_rows_and_a_dump_has_none(self):
+        with with_options(enqueue="outbox", space="flushed/"):
+            tasks.echo.enqueue()
+        call_command("dumpdata", stdout=(dump := io.StringIO()))
+        assert (OutboxRow.objects.count(), "coord.outboxrow" in dump.getvalue()) == (1, False)
+        call_command("flush", interactive=False, verbosity=0)
+        assert OutboxRow.objects.count() == 0
 
 
 class AtomicRequests(TestCase):
