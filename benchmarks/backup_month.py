@@ -3,10 +3,10 @@
     python -m benchmarks.backup_month                                # as this version leaves it
     python -m benchmarks.backup_month --every 120 --old ../coord-0.5.0
 
-Needs Linux, s3fs, and `weed` on the PATH (conda-forge's seaweedfs). The backup is written directly: one
-put every few seconds, and a snapshot each day. With --old, no log is merged at first. That checkout
-is measured, then the first run of this one, which merges, and then this one again. Each run of a
-follower finds one expired day. Its cluster is a stand-in that makes the same entries.
+Needs Linux, s3fs, and `weed` on the PATH (conda-forge's seaweedfs). The backup is written directly:
+one put every few seconds, and a snapshot each day. With --old, no log is merged at first. That
+checkout is measured, then the first run of this one, which merges, and then this one again. Each
+run of a follower finds an expired day. Its cluster is a stand-in that makes the same entries.
 """
 
 import json
