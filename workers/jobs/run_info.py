@@ -7,7 +7,6 @@ import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, Literal, TypeAlias, TypeVar
-from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -21,6 +20,7 @@ from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import short_headline
 from coord.workers.jobs.unknown_fields import Decoder, Rewritten
+from coord.workers.jobs.zones import in_zone
 
 PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
 ERROR_CHARS_MAX = 200
@@ -109,7 +109,7 @@ _decoder = Decoder(RunInfo)
 
 def local_time(unix_ms: int, zone: str) -> datetime:
     """Return a moment as a time in a zone."""
-    return (_EPOCH + timedelta(milliseconds=unix_ms)).astimezone(ZoneInfo(zone))
+    return in_zone(_EPOCH + timedelta(milliseconds=unix_ms), zone)
 
 
 def due_text(due: datetime) -> str:
