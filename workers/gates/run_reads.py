@@ -105,3 +105,11 @@ class RunHistory:
 
 def _start(run: Fired) -> int:
     return run.firing.previous_unix_ms or 0
+
+
+async def read_schedule_as(client, places, name, kind):
+    """Read."""
+    kv = only(await client.get(places.schedules + b"spec/" + name.encode()))
+    return kv and (msgspec.json if kv.value[:1] == b"{" else msgspec.msgpack).decode(
+        kv.value, type=kind
+    )

@@ -5,6 +5,7 @@ which of the two is the case, so that the next attempt can take it into account.
 """
 
 import asyncio
+import importlib
 from collections import deque
 from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -649,10 +650,18 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
             raise NotReplayable(
                 f"job {job_id} is {found.state.label}; only dead jobs can be replayed{hint}"
             )
-        move = await resuming(site, found)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
         if is_suspended:  # like a dead function, it forgets the failure at which it has stopped
             noted.append(ops.put(keys.prefix + DEAD.encode()))
-        if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
+        is_done = None
+        if found.job.is_staged and found.state is State.DEAD:
+            # Pipelines are built on jobs, so their part is loaded by name.
+            repair = importlib.import_module("coord.workers.pipelines.job_repair")
+            is_done = await repair.retry_job(site, found, tuple(noted))
+        if is_done is None:
+            move = await resuming(site, found)
+            reply = await send(site.client, site.places, move.compare, (*move.ops, *noted))
+            is_done = reply.succeeded
+        if is_done:
             return
     raise Contended

@@ -184,12 +184,14 @@ async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
     places = PipelineKeys(site.places)
     entries = await _by_name(site, places.failed)
     ids = sorted((entry.rpartition("/")[2] for entry in entries), reverse=True)
-    kvs = await read_keys(site.client, [places.end(each) for each in ids])
+    ended = await read_keys(site.client, [places.end(each) for each in ids])
+    live = await read_keys(site.client, [places.run(each) for each in ids])
+    kvs = [first or second for first, second in zip(ended, live, strict=True)]
     # An older version leaves the entry behind when it retries or deletes a pipeline.
     return tuple(
         (pipeline, run)
         for pipeline, kv in zip(ids, kvs, strict=True)
-        if kv and (run := decode_run(kv.value)) and run.state is RunState.FAILED
+        if kv and (run := decode_run(kv.value)) and (run.state is RunState.FAILED or run.causes)
     )
 
 

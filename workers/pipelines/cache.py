@@ -8,11 +8,15 @@ from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.workers.gates.conditions import SignalRecord, decode_given
+from coord.workers.jobs.functions import last_functions_key
+from coord.workers.jobs.transitions import unchanged_since
 from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.option_changes import declared_options
 from coord.workers.pipelines.plan import (
     Facts,
 )
 from coord.workers.pipelines.run import (
+    Run,
     decode_pipeline,
 )
 from coord.workers.pipelines.spec import Pipeline
@@ -41,8 +45,10 @@ class PipelineCache:
         self._places = places
         self._runs = runs
         self._tallies: dict[str, FollowedTallies] = {}
-        self._specs: dict[str, tuple[int, Pipeline]] = {}
+        self._specs: dict[str, Pipeline] = {}
+        self._lives: dict[str, tuple[int, int]] = {}
         self._changed: set[str] = {self._id_of(key) for key in runs.keys}
+        self._declared: tuple[int, dict[str, str]] = 0, {}
         self.news = asyncio.Event()
         self.gates = StageGates(client, places.space, self.mark_changed)
         """What stages wait for outside of their pipelines; run its `follow` as a task too."""
@@ -62,19 +68,35 @@ class PipelineCache:
         """Return the key of a pipeline's run; None once it has ended."""
         return self._runs.keys.get(self._places.run(pipeline))
 
+    def notice(self, pipeline: str, kv: KeyValue, run: Run) -> None:
+        """Forget what is known of a pipeline if it was repaired since, which may change all."""
+        if self._lives.get(pipeline) != (life := (kv.create_revision, run.retries)):
+            self._tallies.pop(pipeline, None)
+            self._specs.pop(pipeline, None)
+            self._lives[pipeline] = life
+
     async def spec(self, pipeline: str) -> Pipeline | None:
         """Return the definition of a pipeline; None if it is missing or unreadable."""
-        run = self.run(pipeline)
-        since = run.create_revision if run else 0  # a retry may have replaced the definition
-        if pipeline not in self._specs or self._specs[pipeline][0] != since:
+        if pipeline not in self._specs:
             kv = only(await self._client.get(self._places.spec(pipeline)))
             if kv is None:
                 return None
             try:
-                self._specs[pipeline] = since, decode_pipeline(kv.value)
+                self._specs[pipeline] = decode_pipeline(kv.value)
             except Misuse:
                 return None
-        return self._specs[pipeline][1]
+        return self._specs[pipeline]
+
+    async def declared(self, spec: Pipeline) -> dict[str, str]:
+        """Return the options that workers have published for the functions of a pipeline."""
+        prefix = last_functions_key(self._places.space)
+        revision, known = self._declared
+        unchanged = [unchanged_since(prefix, revision)]
+        if not (await self._client.txn(unchanged)).succeeded:
+            records, revision = await read_all(self._client, prefix, prefix=True)
+            self._declared = revision, (known := declared_options(records.values()))
+        names = sorted({call.name for stage in spec.stages for call in stage.calls} & known.keys())
+        return {name: known[name] for name in names}
 
     async def tallies(self, pipeline: str) -> FollowedTallies:
         """Return the job counts of a pipeline, read on the first call."""
@@ -102,6 +124,7 @@ class PipelineCache:
         """Forget a pipeline that has ended."""
         self._tallies.pop(pipeline, None)
         self._specs.pop(pipeline, None)
+        self._lives.pop(pipeline, None)
         self.gates.forget(pipeline)
 
     async def follow_runs(self) -> None:

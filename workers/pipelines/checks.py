@@ -4,6 +4,7 @@ Every error names the faulty part of the pipeline, and what is allowed.
 """
 
 from collections.abc import Collection
+from graphlib import CycleError, TopologicalSorter
 from typing import get_args
 
 from coord.errors import ErrorCode, Misuse, error_from
@@ -15,6 +16,7 @@ from coord.workers.gates.conditions import (
     Ended,
     Leaf,
     PipelineDone,
+    RunDone,
     Size,
     leaves,
     timeout_ms,
@@ -25,9 +27,9 @@ from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import skips_dead
 from coord.workers.jobs.templates import without
-from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage, reachable
 
-STAGES_MAX = 200  # all are in one value, which every step rewrites
+STAGES_MAX = 1_000  # one transaction checks that none has an open job
 JOBS_MAX = 100_000  # jobs listed in the pipeline
 JOB_BYTES_MAX = 512 * 1024  # several are enqueued in one transaction
 JOB_NAME_CHARS_MAX = 200
@@ -59,7 +61,7 @@ def check(pipeline: Pipeline) -> None:
     count = sum(len(stage.jobs) for stage in pipeline.stages)
     if count > JOBS_MAX:
         raise _wrong(f"{count} jobs; {JOBS_MAX} are allowed: let jobs add to a stage instead")
-    fed = {name for stage in pipeline.stages for name in stage.feeds}
+    fed = pipeline.fed
     for stage in pipeline.stages:
         _check_stage(stage, stage.name in fed)
         _check_timeout(stage)
@@ -177,7 +179,7 @@ def _check_sources(stage: Stage, pipeline: Pipeline, fed: Collection[str]) -> No
                 detail = f"stage {name!r} can have several jobs; ({name!r},) gives their results"
                 raise _wrong(f"stage {stage.name!r}, input {arg!r}: {detail}")
     for name in stage.removes or ():
-        if name not in _strictly_before(stage.name, pipeline, set()):
+        if name not in _strictly_before(stage.name, pipeline):
             raise _wrong(f"stage {stage.name!r} removes {name!r}, but does not wait for its end")
 
 
@@ -212,7 +214,7 @@ def _check_order_keys(pipeline: Pipeline) -> None:
             raise _wrong(f"stage {stage.name!r}: {detail}, or a dead job would block it")
     for stage in pipeline.stages:
         keys = {call.order.key for call in stage.calls if call.order and stage.when != "success"}
-        for name, others in blocking.items():
+        for name, others in blocking.items() if keys else ():
             if name != stage.name and _may_meet(keys, others):
                 detail = f"a dead job of stage {name!r} would block its order key"
                 raise _wrong(f"stage {stage.name!r} runs after a failure, but {detail}")
@@ -230,8 +232,9 @@ def _may_meet(keys: set[str], others: set[str]) -> bool:
 
 def _check_store_leaves(pipeline: Pipeline) -> None:
     found = pipeline.store_leaves
-    if len(found) > PARTS_MAX:  # one transaction reads them
-        detail = f"{len(found)} conditions on queues, jobs and pipelines; {PARTS_MAX} are allowed"
+    count = sum(not isinstance(leaf, RunDone) for leaf in found)
+    if count > PARTS_MAX:  # one transaction reads them
+        detail = f"{count} conditions on queues, jobs and pipelines; {PARTS_MAX} are allowed"
         raise _wrong(detail)
     if any(isinstance(leaf, PipelineDone) and leaf.pipeline == pipeline.name for leaf in found):
         raise _wrong(f"pipeline {pipeline.name!r} waits for its own end")
@@ -239,38 +242,22 @@ def _check_store_leaves(pipeline: Pipeline) -> None:
 
 def _check_order(pipeline: Pipeline) -> None:
     """Refuse circular dependencies, and stages that feed a stage that does not wait for them."""
-    needs = {stage.name: stage.needs for stage in pipeline.stages}
-    awaited: dict[str, set[str]] = {}
-    for name in needs:
-        _visit(name, needs, awaited, ())
+    try:
+        TopologicalSorter({stage.name: stage.needs for stage in pipeline.stages}).prepare()
+    except CycleError as error:
+        circle = " -> ".join(reversed(error.args[1]))
+        raise _wrong(f"stages wait for each other in a circle: {circle}") from None
     for stage in pipeline.stages:
         for other in stage.feeds:
-            if stage.name not in _strictly_before(other, pipeline, set()):
+            if stage.name not in _strictly_before(other, pipeline):
                 raise _wrong(
                     f"stage {stage.name!r} feeds {other!r}, which does not wait for its end: "
                     "name it in `after`"
                 )
 
 
-def _visit(
-    name: str, needs: dict[str, tuple[str, ...]], seen: dict[str, set[str]], path: tuple[str, ...]
-) -> None:
-    if name in path:
-        circle = " -> ".join((*path[path.index(name) :], name))
-        raise _wrong(f"stages wait for each other in a circle: {circle}")
-    if name in seen:
-        return
-    for other in needs[name]:
-        _visit(other, needs, seen, (*path, name))
-    seen[name] = set(needs[name])
-
-
-def _strictly_before(name: str, pipeline: Pipeline, found: set[str]) -> set[str]:
-    for other in pipeline.stage(name).awaits:
-        if other not in found:
-            found.add(other)
-            _strictly_before(other, pipeline, found)
-    return found
+def _strictly_before(name: str, pipeline: Pipeline) -> set[str]:
+    return reachable(pipeline.stage(name).awaits, lambda other: pipeline.stage(other).awaits)
 
 
 def _wrong(detail: str, code: ErrorCode = ErrorCode.INVALID_OPTION) -> Exception:

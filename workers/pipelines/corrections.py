@@ -1,4 +1,4 @@
-"""Compares the definition of an ended pipeline with the corrected one that a retry is to use."""
+"""Compares the definition of a pipeline with the corrected one that a retry is to use."""
 
 from msgspec.structs import replace
 
@@ -31,9 +31,9 @@ def corrected_stages(old: Pipeline, new: Pipeline, run: Run, codecs: Codecs | No
         if stage.name not in names:
             continue
         before, after = (_work(each, codecs) for each in (stage, new.stage(stage.name)))
-        # A failed job is retried as it is stored, so only a new one gets other options.
-        options = [list(map(_options, each.calls)) for each in (stage, new.stage(stage.name))]
-        if before != after or (at.state is not StageState.DONE and options[0] != options[1]):
+        # A failed job keeps its place in the line of its order key; see `option_changes`.
+        orders = [[call.order for call in each.calls] for each in (stage, new.stage(stage.name))]
+        if before != after or (at.state is not StageState.DONE and orders[0] != orders[1]):
             found.append(stage.name)
     return found
 
@@ -58,8 +58,10 @@ def _work(stage: Stage, codecs: Codecs | None) -> object:
     return calls, bare, stage.inputs, stage.id_arg, set(stage.awaits), stage.when, stage.skip_if
 
 
-def _options(call: JobTemplate) -> JobTemplate:
-    return replace(call, args={}, tags=())  # the tags have the trace of the program
+def with_stage_of(old: Pipeline, new: Pipeline, name: str) -> Pipeline:
+    """Return a definition in which one stage is replaced by, or added from, another definition."""
+    stages = {each.name: each for each in old.stages} | {name: new.stage(name)}
+    return replace(old, stages=tuple(stages.values()))
 
 
 def _refused(why: str) -> Refused:

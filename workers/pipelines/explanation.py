@@ -41,7 +41,11 @@ from coord.workers.worker_registry import WorkerFunctions, knowing_workers, left
 
 FAILED_TOLD = 10  # failed jobs listed
 ARGS_CHARS_MAX = 500
-_WHEN = {"failure": "only after a failure", "always": "also after a failure or a cancel"}
+_WHEN = {
+    "failure": "only after a failure",
+    "ended": "also after a failure",
+    "always": "also after a failure or a cancel",
+}
 
 
 # --- counting -------------------------------------------------------------------------------------
@@ -243,7 +247,8 @@ async def explain(
         if counts[stage.name].open:
             unrun = await _unrun(site, pipeline, stage.name, living)
             unrun += await _blocked(site, pipeline, stage.name)
-        errors = await _errors(site, pipeline, stage.name, list(counts[stage.name].failed))
+        failed = list(counts[stage.name].failed)
+        errors = await _errors(site, pipeline, stage.name, failed) if failed else ()
         stages.append(_stage(stage, run, facts, unrun, errors))
     return PipelineExplanation(pipeline, run, tuple(stages))
 

@@ -53,6 +53,7 @@ from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
 from coord.workers.pipelines.stops import failure_cause
 from coord.workers.pipelines.tally import Tally
 
+EVIDENCE_MAX = 2_000  # texts of `opened_by` in one run, which must fit into a value
 CAUSES_NAMED = 3  # of a run in which several stages have failed
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
 
@@ -136,8 +137,8 @@ def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:
 def next_work(run: Run, facts: Facts) -> Work | None:
     """Return the next step for a run returned by `advance`; None if it has to wait."""
     if name := _clearing(run):
-        return None if facts.tally(name).open else Clear(name)
-    stopped = stopped_stages(run, facts)
+        return EndJobs(name) if facts.tally(name).open else Clear(name)
+    stopped = dict.fromkeys(stopped_stages(run, facts))
     for name in stopped:
         if facts.tally(name).open:
             return EndJobs(name)
@@ -150,12 +151,12 @@ def next_work(run: Run, facts: Facts) -> Work | None:
 def stopped_stages(run: Run, facts: Facts) -> list[str]:
     """Return the stages whose jobs must not run; only a hard cancel spares none."""
     if run.state is RunState.RUNNING:
-        return []
+        return [name for name, at in run.stages.items() if at.state is StageState.CLEARING]
     spared: tuple[StageWhen, ...] = ()
     if facts.cancel is None and facts.soft_cancel is not None:
         spared = ("always",)
     elif facts.cancel is None and run.failed:
-        spared = ("always", "failure")
+        spared = ("always", "failure", "ended")
     return [
         name
         for name, stage in run.stages.items()
@@ -216,6 +217,8 @@ def gate_of(stage: Stage) -> Condition:
 
 def verdict(stage: Stage, run: Run, facts: Facts) -> Evaluation:
     """Return whether a stage may open, and what it waits for."""
+    if run.stages[stage.name].opened_unix_ms:  # it has passed its gate before a repair
+        stage = msgspec.structs.replace(stage, gate=None)
     found = evaluate(gate_of(stage), lambda leaf: _state(leaf, stage, run, facts))
     if stage.when == "success":
         return found
@@ -249,7 +252,8 @@ def _state(leaf: Leaf, stage: Stage, run: Run, facts: Facts) -> LeafState:
 
 
 def _waits(run: Run, stage: Stage) -> bool:
-    return run.stages[stage.name].state is StageState.WAITING
+    at = run.stages[stage.name]
+    return at.state is StageState.WAITING and not at.opened_unix_ms
 
 
 def _clearing(run: Run) -> str:
@@ -264,7 +268,7 @@ def _fail(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """
     if not run.fail_fast:
         return run  # see `_run_stage`
-    stopped = stopped_stages(run, facts)
+    stopped = set(stopped_stages(run, facts))
     failing = {
         stage.name: tally
         for stage in spec.stages
@@ -315,7 +319,8 @@ def _stop(spec: Pipeline, run: Run, facts: Facts) -> Run:
 
 def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """Return the run with each stage advanced by one step, and ended if all stages have ended."""
-    stopped = stopped_stages(run, facts)
+    stopped = set(stopped_stages(run, facts))
+    are_jobs_stopping = any(facts.tally(name).open for name in stopped)
     for stage in spec.stages:
         before = run.stages[stage.name]
         if before.state in STAGE_ENDED:
@@ -324,8 +329,10 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
             after = _stop_stage(before, facts.tally(stage.name))
         elif before.state is not StageState.WAITING:
             after = _run_stage(stage, before, run, facts)
-        elif any(facts.tally(name).open for name in stopped):
+        elif are_jobs_stopping:
             continue  # what cleans up after a failure must not overlap with the stopped jobs
+        elif _is_held_back(spec, stage, run):
+            continue
         else:
             after = _open_stage(stage, before, run, facts)
         if after.state is not before.state:
@@ -333,6 +340,14 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
         if after != before:
             run = run.with_stage(stage.name, after)
     return _end(run, facts)
+
+
+def _is_held_back(spec: Pipeline, stage: Stage, run: Run) -> bool:
+    """Tell whether a stage before a waiting one has not ended; a repair may reopen any of them."""
+    if any(run.stages[name].state not in STAGE_ENDED for name in stage.awaits):
+        return True
+    earlier = spec.suppliers(stage) if run.retries else ()
+    return any(run.stages[name].state not in STAGE_ENDED for name in earlier)
 
 
 def _end(run: Run, facts: Facts) -> Run:
@@ -370,28 +385,28 @@ def _completed(at: StageRun, tally: Tally) -> StageRun:
 
 
 def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
-    awaited = (run.stages[name].state for name in stage.awaits)
-    if stage.when == "failure" and STAGE_ENDED_WELL.issuperset(awaited):
+    """Return the next state of a waiting stage once all stages before it have ended."""
+    awaited = {name: run.stages[name].state for name in stage.awaits}
+    if stage.when == "failure" and STAGE_ENDED_WELL.issuperset(awaited.values()):
         return msgspec.structs.replace(at, state=StageState.SKIPPED)
-    if any(run.stages[name].state not in STAGE_ENDED for name in stage.awaits):
-        found = None
-    elif any(facts.tally(name).open for name in stage.awaits if name in run.causes):
+    if any(facts.tally(name).open for name in awaited if awaited[name] is StageState.FAILED):
         return at
-    elif skipped := _skipping(stage, run):
+    if not at.opened_unix_ms and (skipped := _skipping(stage, run)):
         cause = f"stage {skipped} was skipped"
         return msgspec.structs.replace(at, state=StageState.SKIPPED, cause=cause)
-    else:
-        found = verdict(stage, run, facts)
-    if found is None or not found.holds:
+    if not (found := verdict(stage, run, facts)).holds:
         ending = _never_opens(stage, run, facts) or _timed_out(stage, run, facts, found)
         return (
             at if ending is None else msgspec.structs.replace(at, state=ending[0], cause=ending[1])
         )
+    if at.opened_unix_ms:
+        return msgspec.structs.replace(at, state=StageState.OPEN)
+    evidence = found.evidence() if found.parts else ()
     return msgspec.structs.replace(
         at,
         state=StageState.OPEN,
         opened_unix_ms=facts.now_unix_ms,
-        opened_by=found.evidence() if found.parts else (),
+        opened_by=evidence[-(EVIDENCE_MAX // len(run.stages)) :],
     )
 
 
@@ -407,6 +422,8 @@ def _skipping(stage: Stage, run: Run) -> str:
 
 def _never_opens(stage: Stage, run: Run, facts: Facts) -> tuple[StageState, str] | None:
     """Return how a waiting stage ends if what it waits for cannot happen any more, and why."""
+    if run.stages[stage.name].opened_unix_ms:
+        stage = msgspec.structs.replace(stage, gate=None)
     observed = facts.observed.get(stage.name)
     lost: dict[Leaf, tuple[StageState, str]] = {}
     for leaf in leaves(gate_of(stage)):
@@ -422,23 +439,16 @@ def _never_opens(stage: Stage, run: Run, facts: Facts) -> tuple[StageState, str]
                 lost[leaf] = StageState.CANCELLED, f"that stage is {state.value}"
     if holds_if(gate_of(stage), lambda leaf: leaf not in lost):
         return None
-    # A clean-up after this stage must not begin while a stage before it still runs.
-    if any(run.stages[name].state not in STAGE_ENDED for name in stage.awaits):
-        return None
     leaf, (state, why) = next(iter(lost.items()))
     return state, f"it waits until {condition_text(leaf)}, but {why}"
 
 
 def _timed_out(
-    stage: Stage, run: Run, facts: Facts, found: Evaluation | None
+    stage: Stage, run: Run, facts: Facts, found: Evaluation
 ) -> tuple[StageState, str] | None:
     """Return how a stage ends that has waited too long for its gate, and why."""
     is_read = stage.name in facts.observed or not store_leaves(stage.gate)
-    if (
-        found is None
-        or not is_read
-        or not 0 < _gate_closes_unix_ms(stage, run) <= facts.now_unix_ms
-    ):
+    if not is_read or not 0 < _gate_closes_unix_ms(stage, run) <= facts.now_unix_ms:
         return None
     waited = exact_text(timeout_ms(stage.gate_timeout))
     state = StageState.FAILED if stage.on_timeout == "fail" else StageState.SKIPPED

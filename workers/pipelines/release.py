@@ -4,6 +4,7 @@ A crash between two batches neither loses nor duplicates jobs, because the curso
 jobs before it are written at the same revision.
 """
 
+import math
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
@@ -23,13 +24,25 @@ from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
 from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelineKeys, group_of
+from coord.workers.pipelines.option_changes import changed
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
-from coord.workers.pipelines.results import Failure, endings, failures, results, whole_result
+from coord.workers.pipelines.results import (
+    Failure,
+    endings,
+    failures,
+    number_of,
+    results,
+    results_by_name,
+    successes,
+    whole_result,
+)
 from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Stage
 
 COLLECTED_MAX = 100_000  # passed to a job as an argument; it must read more results itself
 CAUSES_BYTES_MAX = 128 * 1024  # of failed jobs from stages that a `Collect` does not name
+INLINE_BYTES_MAX = 768 * 1024  # of results in a job; more are read when it starts
+BY_NUMBER = "f"
 PAGES_AT_ONCE = 4
 OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
@@ -47,10 +60,12 @@ class StagePages:
         a0001 ...       pages of listed jobs that are too many for the spec
         c               the single job that collects results
         eJOB            the jobs made from one result of an earlier stage
+        fPASS/NUMBER    the same for a result after a repair, or if they come from several queues
         s...            jobs added by jobs of earlier stages
 
     A cursor (the last complete page, and a number of items of the next one) thus says exactly which
-    jobs are enqueued. `causes` are those of the pipeline's run.
+    jobs are enqueued. `causes` are those of the pipeline's run, and `passes` those of the stage.
+    With `may_name_results`, results that do not fit into a job are left for it to read.
     """
 
     client: KeyStore
@@ -59,6 +74,8 @@ class StagePages:
     stage: Stage
     is_fed: bool
     causes: Mapping[str, str] = field(factory=dict)
+    passes: tuple[int, ...] = ()
+    may_name_results: bool = False
 
     async def after(self, page: str) -> AsyncIterator[tuple[str, Calls]]:
         """Yield the pages of `lazily_after`, each with all its calls."""
@@ -102,13 +119,23 @@ class StagePages:
                 yield kv.key.removeprefix(prefix).decode(), decode_calls(value)
 
     async def _each(self, each: ForEach, page: str) -> AsyncIterator[tuple[str, PageCalls]]:
-        after = page.removeprefix("e") if page.startswith("e") else ""
         if page >= "s":
             return
-        space = self.places.space
-        async for job, ending in endings(self.client, space, self.pipeline, each.stage, after):
-            if ending.state is State.DONE and not ending.skipped:
-                yield f"e{job}", partial(self._calls_for, each, job, ending)
+        source = (self.client, self.places.space, self.pipeline, each.stage)
+        bounds, first, after = (0, *self.passes, math.inf), 0, ""
+        if page.startswith(BY_NUMBER):
+            number, _, after = page.removeprefix(BY_NUMBER).partition("/")
+            first = int(number or 0)
+        else:
+            first = 1
+            async for job, ending in endings(*source, page[1:], until_revision=bounds[1]):
+                if ending.state is State.DONE and not ending.skipped:
+                    yield f"e{job}", partial(self._calls_for, each, job, ending)
+        for at in range(first, len(self.passes) + 1):
+            async for job, ending, revision in successes(*source, after if at == first else ""):
+                if bounds[at] < revision <= bounds[at + 1]:
+                    name = f"{BY_NUMBER}{at:06}/{number_of(job)}"
+                    yield name, partial(self._calls_for, each, job, ending)
 
     async def _calls_for(
         self, each: ForEach, job: str, ending: JobOutcome, first: int
@@ -129,10 +156,21 @@ class StagePages:
     async def _collect(self, collect: Collect) -> JobTemplate:
         call = collect.call
         if collect.arg:
-            call = call.with_arg(collect.arg, await _all(self._results(collect.stages)))
+            call = call.with_arg(collect.arg, await self._results_arg(collect.stages))
         if collect.failures_arg:
             call = call.with_arg(collect.failures_arg, await _all(self._failures(collect)))
         return call
+
+    async def _results_arg(self, stages: Sequence[str]) -> object:
+        if not self.may_name_results:
+            return await _all(self._results(stages))
+        found: list[object] = []
+        left_bytes = INLINE_BYTES_MAX // len(self.stage.added_args)
+        async for each in self._results(stages):
+            found.append(_plain(each))
+            if (left_bytes := left_bytes - _size_bytes(found[-1]) - 1) < 0:
+                return results_by_name(stages)
+        return found
 
     async def _results(self, stages: Sequence[str]) -> AsyncIterator[object]:
         for stage in stages:
@@ -163,7 +201,7 @@ class StagePages:
         added: dict[str, object] = {self.stage.id_arg: self.pipeline} if self.stage.id_arg else {}
         for arg, source in self.stage.inputs.items():
             if not isinstance(source, str):
-                added[arg] = await _all(self._results(source))
+                added[arg] = await self._results_arg(source)
             elif len(found := await _all(self._results((source,)))) > 1:
                 detail = f"input {arg!r} takes one result, and stage {source} has {len(found)}"
                 raise error_from(ErrorCode.INVALID_OPTION, detail)
@@ -239,6 +277,8 @@ async def next_batch(
     limited: Collection[str],
     tags: tuple[str, ...] = (),
     info: RunInfo | None = None,
+    *,
+    beside: Sequence[Batch] = (),
 ) -> Batch:
     """Return the next jobs of an open stage.
 
@@ -249,6 +289,7 @@ async def next_batch(
         limited: queues known to be under a limit as a whole.
         tags: further tags for each job.
         info: the run that each job belongs to.
+        beside: the batches that are in the same transaction.
 
     Raises:
         Misuse: a job cannot be enqueued; the message says why.
@@ -263,12 +304,14 @@ async def next_batch(
         at=at,
         tags=tags,
         headers=run_headers(info),
+        others=sum(len(each.steps) + 1 for each in beside),
+        values_bytes=sum(_values_bytes(each.steps) for each in beside),
     )
     cursor, item = at.cursor, at.cursor.item
     async for name, calls in pages.lazily_after(cursor.page):
         async for call in calls(item):
             try:
-                fits = filling.add(call, call.queue in limited)
+                fits = filling.add(call := changed(call, at.changes), call.queue in limited)
             except Misuse as error:
                 if pages.stage.collect is not None and error.code is ErrorCode.VALUE_TOO_LARGE:
                     raise _too_much_to_collect() from None
@@ -291,6 +334,7 @@ class _Filling:
     at: StageRun
     tags: tuple[str, ...]
     headers: dict[str, str]
+    others: int = 0
     jobs: int = 0
     values_bytes: int = 0
     steps: list[TxnOp] = field(factory=list)
@@ -311,10 +355,10 @@ class _Filling:
             needs_hooks=not self.at.hooked,
         )
         move = enqueue(self.places, call.queue, call.priority, job, self.now_unix_ms)
-        size_bytes = sum(len(op.value) for op in move.ops if type(op) is Put)
+        size_bytes = _values_bytes(move.ops)
         # The first job is always taken, or a large one would stop its stage for ever.
-        if self.jobs and (
-            len(self.steps) + len(self.filled) + len(move.ops) > OPS_MAX
+        if (self.jobs or self.others) and (
+            self.others + len(self.steps) + len(self.filled) + len(move.ops) > OPS_MAX
             or self.values_bytes + size_bytes > VALUES_BYTES_MAX
         ):
             return False
@@ -337,6 +381,10 @@ class _Filling:
         return Batch(
             stage, tuple(self.steps), tuple(self.compare), tuple(self.queues), tuple(self.filled)
         )
+
+
+def _values_bytes(steps: Sequence[TxnOp]) -> int:
+    return sum(len(op.value) for op in steps if type(op) is Put)
 
 
 def limit_reads(places: KeyLayout, queues: tuple[str, ...]) -> list[TxnOp]:

@@ -4,6 +4,7 @@ They exist until the pipeline is deleted, which may be longer than a job's own `
 """
 
 import heapq
+import math
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 
@@ -64,6 +65,8 @@ async def endings(
     stage: str,
     after: str = "",
     state: State | None = None,
+    *,
+    until_revision: float = math.inf,
 ) -> AsyncIterator[tuple[str, JobOutcome]]:
     """Yield the id and ending of each ended job of a stage, by queue, priority and arrival.
 
@@ -74,6 +77,7 @@ async def endings(
         stage: the name of the stage.
         after: the job id to continue after.
         state: only endings of this state, which the store picks out; None for all.
+        until_revision: only endings that were stored by then.
     """
     prefix = places.group_ended(group_of(pipeline, stage))
     end = ops.prefix_end(prefix)
@@ -84,7 +88,7 @@ async def endings(
     async for reply in Pages(client, start, end, limit=limit, value_prefix=wanted):
         for kv in reply.kvs:
             ending = decode_ending(kv.value)
-            if ending is not None and state in (None, ending.state):
+            if ending and state in (None, ending.state) and kv.mod_revision <= until_revision:
                 yield _job_of(kv, prefix), ending
 
 
@@ -105,6 +109,11 @@ async def successes(
 def number_of(job: str) -> str:
     """Return the end of a job's id, which grows with each job that is enqueued."""
     return job[-_NUMBER_CHARS:]
+
+
+async def is_mixed(client: KeyStore, places: KeyLayout, pipeline: str, stage: str) -> bool:
+    """Tell whether `endings` and `successes` may have a stage's jobs in different orders."""
+    return len(await _lines(client, places.group_ended(group_of(pipeline, stage)))) > 1
 
 
 async def _lines(client: KeyStore, prefix: bytes) -> list[bytes]:

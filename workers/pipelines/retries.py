@@ -1,22 +1,34 @@
-"""Reads what a retry of an ended pipeline needs, and returns the transaction that reopens it."""
+"""Reads what a repair of a pipeline needs, and returns the transaction that carries it out."""
 
+import msgspec
 from attrs import evolve, frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.paging import read_keys
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineRuns, UnknownPipeline
+from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.functions import last_functions_key
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines import start
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs
+from coord.workers.pipelines.corrections import corrected_stages, with_new_jobs, with_stage_of
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.journals import has_journals, lost_journals
 from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.option_changes import (
+    changes_between,
+    declared_changes,
+    declared_options,
+)
 from coord.workers.pipelines.retry_plan import (
     Leftovers,
     RetryRequest,
@@ -24,34 +36,62 @@ from coord.workers.pipelines.retry_plan import (
     plan_retry,
     retried,
 )
-from coord.workers.pipelines.run import Run, decode_pipeline, decode_run, encode, encode_run
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    Run,
+    StageRun,
+    StageState,
+    decode_pipeline,
+    decode_run,
+    encode,
+    encode_run,
+)
 from coord.workers.pipelines.spec import Pipeline
 
 
 @frozen
 class PreparedRetry:
-    """An ended run with its key, the run after a retry, and the definition if that is new."""
+    """A run with its key, the run after a retry, and its definition, which may be corrected."""
 
     pipeline: str
-    ended: KeyValue
+    kv: KeyValue
     run: Run
     after: Run
     plan: tuple[StageRetry, ...]
-    spec: Pipeline | None = None
+    spec: Pipeline
+    is_corrected: bool = False
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the pipeline has not ended."""
+        return self.run.state not in RUN_ENDED
+
+    def with_stage(self, name: str, at: StageRun) -> "PreparedRetry":
+        """Return it with another state of one stage afterwards."""
+        return evolve(self, after=self.after.with_stage(name, at))
 
     def reopening(self, places: PipelineKeys) -> Move:
-        """Return the move that makes it live again; the key of the first step ends with its id."""
+        """Return the move that lets it go on; the key of the first step ends with its id."""
         run, pipeline = self.run, self.pipeline
         steps: list[TxnOp] = [
             ops.put(places.run(pipeline), encode_run(self.after)),
-            ops.delete(self.ended.key),
-            # In the same transaction, or the steward would delete it while it runs.
-            ops.delete(places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)),
             ops.delete(places.failed_of(run.info) + pipeline.encode()),
         ]
-        if self.spec is not None:
+        guards = [ops.modified(self.kv.key, "==", self.kv.mod_revision)]
+        if self.is_live:
+            guards += map(ops.missing, (places.cancel(pipeline), places.soft_cancel(pipeline)))
+            steps += [
+                ops.delete(places.filling(pipeline, name), prefix=True)
+                for name, at in run.stages.items()
+                if at.state is StageState.OPEN and self.after.stages[name].state is not at.state
+            ]
+        else:
+            # In the same transaction, or the steward would delete it while it runs.
+            forgetting = places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)
+            steps += [ops.delete(self.kv.key), ops.delete(forgetting)]
+        if self.is_corrected:
             steps.append(ops.put(places.spec(pipeline), encode(self.spec)))
-        return Move((ops.modified(self.ended.key, "==", self.ended.mod_revision),), tuple(steps))
+        return Move(tuple(guards), tuple(steps))
 
 
 async def prepare_retry(
@@ -67,33 +107,84 @@ async def prepare_retry(
 
     `hooked` says whether `before_enqueue` has seen the jobs of `definition`.
     """
-    places = PipelineKeys(site.places)
-    keys = [places.run(pipeline), places.end(pipeline), places.spec(pipeline)]
-    live, ended, stored = await read_keys(site.client, keys)
-    if live is not None:
-        raise PipelineRuns
-    run = None if ended is None else decode_run(ended.value)
-    if ended is None or run is None or stored is None:
-        raise UnknownPipeline(f"no pipeline {pipeline!r}")
-    spec, new = decode_pipeline(stored.value), None
+    kv, run, old, revision = await _read(site, pipeline)
+    spec = old
     if definition is not None:
-        new = await _as_started(site, definition, run)
-        request = evolve(request, corrected=corrected_stages(spec, new, run, codecs))
-    spec = new or spec
-    counts = {name: await count_stage(site, pipeline, name, brief=True) for name in run.stages}
+        spec = await _as_started(site, definition, run)
+        if request.scope == "alone":
+            check(spec := with_stage_of(old, spec, request.stage))
+        request = evolve(request, corrected=corrected_stages(old, spec, run, codecs))
+    left = await _leftovers(site, pipeline, run)
+    redone = (it.stage for it in plan_retry(spec, run, request, left) if it.action == "redo")
+    durable = [name for name in redone if await has_journals(site, pipeline, name)]
+    plan = plan_retry(spec, run, request, evolve(left, durable=durable))
+    now_unix_ms = site.timer.now_unix_ms()
+    after = retried(spec, run, plan, now_unix_ms, revision)
+    if request.scope == "done":
+        done = replace(after.stages[request.stage], state=StageState.DONE, cause=request.reason)
+        after = after.with_stage(request.stage, replace(done, since_unix_ms=now_unix_ms))
+    if definition is not None:
+        after = with_new_jobs(after, spec, hooked=hooked)
+    after = await _with_current_options(site, after, old, None if definition is None else spec)
+    if kv.key.startswith(PipelineKeys(site.places).live) or any(
+        at.passes or at.changes or (at.state is StageState.WAITING and at.opened_unix_ms)
+        for at in after.stages.values()
+    ):
+        await site.levels.require(2, "a repair of single jobs, or of a running pipeline")
+    return PreparedRetry(pipeline, kv, run, after, plan, spec, definition is not None)
+
+
+async def _read(site: Site, pipeline: str) -> tuple[KeyValue, Run, Pipeline, int]:
+    """Return the key, run and definition of a pipeline that is not cancelled, and the revision."""
+    places = PipelineKeys(site.places)
+    keys = (places.run, places.end, places.spec, places.cancel, places.soft_cancel)
+    reply = await site.client.txn(success=[ops.get(key(pipeline)) for key in keys])
+    live, ended, stored, *cancels = map(only, reply.replies)
+    kv = live or ended
+    run = None if kv is None else decode_run(kv.value)
+    if kv is None or run is None or stored is None:
+        raise UnknownPipeline(f"no pipeline {pipeline!r}")
+    if live and any(cancels):
+        raise PipelineRuns("the pipeline is being cancelled; it can be retried once it has ended")
+    return kv, run, decode_pipeline(stored.value), reply.revision
+
+
+async def _leftovers(site: Site, pipeline: str, run: Run) -> Leftovers:
+    names = [name for name, at in run.stages.items() if at.opened_unix_ms]
+    counted = await with_each(names, lambda name: count_stage(site, pipeline, name, brief=True))
+    counts = dict(zip(names, counted, strict=True))
     failed = (name for name, each in counts.items() if each.failures)
-    left = Leftovers(
+    return Leftovers(
         {name: each.done for name, each in counts.items()},
         {name: each.failures for name, each in counts.items()},
         lost={name: jobs for name in failed if (jobs := await lost_journals(site, pipeline, name))},
     )
-    redone = (it.stage for it in plan_retry(spec, run, request, left) if it.action == "redo")
-    durable = [name for name in redone if await has_journals(site, pipeline, name)]
-    plan = plan_retry(spec, run, request, evolve(left, durable=durable))
-    after = retried(spec, run, plan, site.timer.now_unix_ms())
-    if new is not None:
-        after = with_new_jobs(after, new, hooked=hooked)
-    return PreparedRetry(pipeline, ended, run, after, plan, new)
+
+
+class _Scheduled(msgspec.Struct, frozen=True):
+    pipeline: Pipeline | None = None
+
+
+async def _with_current_options(site: Site, run: Run, old: Pipeline, new: Pipeline | None) -> Run:
+    """Return a run with the changes of options in `new`, or else in its schedule and releases."""
+    declared = run.declared
+    with if_permitted():
+        records, _ = await read_all(site.client, last_functions_key(site.places), prefix=True)
+        now = declared_options(records.values())
+        declared = {name: now.get(name, options) for name, options in declared.items()}
+        if new is None and run.schedule:
+            found = await read_schedule_as(site.client, site.places, run.schedule, _Scheduled)
+            new = found.pipeline if found else None
+    current = {each.name: each for each in new.stages} if new else {}
+    stages = dict(run.stages)
+    for stage in (each for each in old.stages if each.name in stages):
+        at = stages[stage.name]
+        # Only what the other definition itself has changed: it may be older than the release.
+        own = [it for it in at.changes if not it.is_declared]
+        changes = changes_between(stage, current.get(stage.name, stage), own if new else ())
+        changes += declared_changes(stage, run.declared, declared)
+        stages[stage.name] = replace(at, changes=(*at.changes, *changes))
+    return replace(run, stages=stages, declared=declared)
 
 
 async def _as_started(site: Site, definition: Pipeline, run: Run) -> Pipeline:

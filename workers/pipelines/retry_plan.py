@@ -1,8 +1,9 @@
-"""Decides what a retry of an ended pipeline runs. No I/O and no clock.
+"""Decides what a repair of a pipeline runs. No I/O and no clock.
 
-The rule: no stage keeps a result that was made from something that the retry changes, and no stage
-runs without something that a clean-up has removed. Where that cannot be told, or would repeat the
-recorded steps of a durable function, the retry is refused.
+A request selects failed jobs. The rule for the rest: no job keeps a result that was made from data
+that the repair changes, and no stage runs without something that a clean-up has removed. All else
+stays, also what has only run after a repaired job. Where that cannot be told, or would repeat the
+recorded steps of a durable function, the repair is refused.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -13,23 +14,36 @@ from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Refused, error_from
-from coord.workers.errors import NothingToRetry
+from coord.workers.errors import NothingToRetry, PipelineRuns
 from coord.workers.gates.conditions import Ended, leaves
 from coord.workers.jobs.durable import WITH_NEW_KEYS
-from coord.workers.pipelines.run import STAGE_ENDED_WELL, Cursor, Run, StageRun, StageState
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    STAGE_ENDED,
+    STAGE_ENDED_WELL,
+    Cursor,
+    Run,
+    RunState,
+    StageRun,
+    StageState,
+)
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.start import first_run
+
+_ENDED_BADLY = STAGE_ENDED - STAGE_ENDED_WELL
+_REACTING = ("failure", "always")  # stages that are there for how others end
 
 
 class StageRetry(msgspec.Struct, frozen=True):
     """What a retry does with one stage, and why.
 
     `action` is "keep" (its results stay), "continue" (its failed and stopped jobs run again),
-    "start" (it has not run yet) or "redo" (its results are deleted, and all its jobs run anew).
+    "extend" (it gets jobs for the repaired items), "start" (it has not run yet) or "redo" (its
+    results are deleted, and all its jobs run anew).
     """
 
     stage: str
-    action: Literal["keep", "continue", "start", "redo"]
+    action: Literal["keep", "continue", "extend", "start", "redo"]
     why: str = ""
 
     def __str__(self) -> str:
@@ -42,12 +56,18 @@ class RetryRequest:
 
     Attributes:
         corrected: the stages whose jobs differ in the definition that the retry uses.
+        scope: "all" selects the failed jobs of every stage, and "stage" only those of `stage`.
+            "job" is like that, but the caller itself puts one of them back. "done" selects none,
+            and lets `stage` count as done. "alone" runs `stage` anew, and nothing else.
+        reason: for "done", who has decided that and why.
     """
 
     stage: str = ""
     again: bool = False
     removed: Collection[str] | None = None
     corrected: Collection[str] = ()
+    scope: Literal["all", "stage", "job", "done", "alone"] = "all"
+    reason: str = ""
 
 
 @frozen
@@ -66,6 +86,18 @@ class Leftovers:
     lost: Mapping[str, Sequence[str]] = field(factory=dict)
 
 
+@frozen
+class _Changes:
+    """The stages that go on, that get further jobs, and that run anew; the last two say why."""
+
+    going_on: set[str]
+    anew: dict[str, str]
+    extended: dict[str, str] = field(factory=dict)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.going_on or name in self.anew or name in self.extended
+
+
 def plan_retry(
     spec: Pipeline, run: Run, request: RetryRequest, left: Leftovers
 ) -> tuple[StageRetry, ...]:
@@ -74,6 +106,7 @@ def plan_retry(
     Raises:
         Misuse: there is no such stage.
         NothingToRetry: no job would run.
+        PipelineRuns: it is stopping, or is running without a failure.
         Refused: the result could be wrong; the message names the stage and the way out.
     """
     stages = {each.name: run.stages.get(each.name, StageRun()) for each in spec.stages}
@@ -81,59 +114,117 @@ def plan_retry(
     if may_restart:
         request = evolve(request, again=False)
     _check_request(spec, run, request)
-    going_on = {name for name, at in stages.items() if at.state not in STAGE_ENDED_WELL}
-    going_on |= {request.stage} if left.failures.get(request.stage) else set()
-    asked = later_than(spec, request.stage) if request.again else set()
-    changed = dict.fromkeys(asked, "it was asked for")
-    changed |= dict.fromkeys(request.corrected, "its definition has changed")
-    if not going_on and not changed:
-        if not request.stage:
-            raise NothingToRetry
-        raise NothingToRetry(
-            f"nothing to retry: no job of stage {request.stage} has failed; --again "
-            "(again=True) runs it anew, with all stages that follow from it"
-        )
+    going_on, asked = _selected(spec, run, stages, request, left), _asked(spec, request)
+    changed = dict.fromkeys(sorted(asked), "it was asked for")
+    if request.scope != "alone":
+        followers = sorted(spec.later_than(*request.corrected))
+        changed = dict.fromkeys(followers, "it follows from a changed stage") | changed
+        changed |= dict.fromkeys(request.corrected, "its definition has changed")
+    if not going_on and not changed and request.scope != "done":
+        raise _nothing_to_retry(run, request)
 
-    def with_outdated(request: RetryRequest) -> dict[str, str]:
-        stale = dict(changed)
-        while found := next(_outdated(spec, stages, request, left, going_on, stale), None):
-            stale[found[0]] = found[1]
-        return stale
+    def with_outdated(request: RetryRequest) -> _Changes:
+        changes = _Changes(going_on, dict(changed))
+        while request.scope != "alone" and (
+            _add_followers(spec, stages, changes)
+            or _add_removed(spec, stages, request, left, changes)
+        ):
+            pass
+        return changes
 
-    anew = with_outdated(request)
-    opened = {name for name, at in stages.items() if at.opened_unix_ms}
+    changes = with_outdated(request)
+    anew, opened = changes.anew, {name for name, at in stages.items() if at.opened_unix_ms}
     _check_feeds(spec, opened, anew)
-    for name in sorted(opened.intersection(anew, left.durable) - asked):
-        if spec.stage(name).when == "success":
-            is_avoidable = name not in with_outdated(evolve(request, removed=()))
+    for name in sorted(
+        opened.intersection(anew, left.durable) - (asked if request.again else set())
+    ):
+        if spec.stage(name).when not in _REACTING:
+            is_avoidable = name not in with_outdated(evolve(request, removed=())).anew
             raise _repeats_steps(spec, name, anew, is_avoidable=is_avoidable)
     _check_journals(() if may_restart else going_on.difference(anew), left)
 
-    def decided(name: str) -> StageRetry:
-        if name in anew and name in opened:
-            return StageRetry(name, "redo", anew[name])
-        if name not in anew and name not in going_on:
-            return _kept(name, left)
-        return _continued(name, left) if name in opened else StageRetry(name, "start")
-
-    return tuple(map(decided, stages))
+    return tuple(_decided(each, stages[each.name], changes, left) for each in spec.stages)
 
 
-def retried(spec: Pipeline, run: Run, plan: Collection[StageRetry], now_unix_ms: int) -> Run:
-    """Return the run with which a pipeline continues by a plan."""
-    fresh = first_run(spec, now_unix_ms)
+def _decided(stage: Stage, at: StageRun, changes: _Changes, left: Leftovers) -> StageRetry:
+    name = stage.name
+    if name not in changes:
+        return _kept(stage, at, changes, left)
+    if not at.opened_unix_ms:
+        return StageRetry(name, "start")
+    if name in changes.anew:
+        return StageRetry(name, "redo", changes.anew[name])
+    if name in changes.going_on:
+        return _continued(name, left)
+    return StageRetry(name, "extend", changes.extended[name])
+
+
+def _selected(
+    spec: Pipeline, run: Run, stages: Mapping[str, StageRun], request: RetryRequest, left: Leftovers
+) -> set[str]:
+    """Return the stages that go on because of the request itself."""
+    if request.scope == "alone":
+        return set()
+    found = {name for name, at in stages.items() if at.state in _ENDED_BADLY}
+    if request.scope == "all" or run.fail_fast:  # a failure has stopped all of them
+        found |= stages.keys() - run.stages.keys()
+        found |= {
+            name
+            for name, at in stages.items()
+            if at.state is StageState.RUNNING and left.failures.get(name)
+            if spec.stage(name).on_failure == "stop"
+        }
+    else:
+        found &= spec.later_than(request.stage) - (run.causes.keys() - {request.stage})
+    if request.scope == "done":
+        return found - {request.stage}
+    return found | ({request.stage} if left.failures.get(request.stage) else set())
+
+
+def _asked(spec: Pipeline, request: RetryRequest) -> set[str]:
+    if request.scope == "alone":
+        return {request.stage}
+    return spec.later_than(request.stage) if request.again else set()
+
+
+def _nothing_to_retry(run: Run, request: RetryRequest) -> Refused:
+    if run.state not in RUN_ENDED:
+        return PipelineRuns("the pipeline is still running, and has no failed job to retry")
+    if not request.stage:
+        return NothingToRetry()
+    return NothingToRetry(
+        f"nothing to retry: no job of stage {request.stage} has failed; --again "
+        "(again=True) runs it anew, with all stages that follow from it"
+    )
+
+
+def retried(
+    spec: Pipeline,
+    run: Run,
+    plan: Collection[StageRetry],
+    now_unix_ms: int,
+    revision: int = 0,
+) -> Run:
+    """Return the run with which a pipeline continues by a plan that was made at a revision."""
+    fresh, changing = first_run(spec, now_unix_ms), {it.stage for it in plan if it.action != "keep"}
+    behind = spec.later_than(*changing)
     stages = {}
     for each in plan:
-        new = fresh.stages[each.stage]
+        stage, new = spec.stage(each.stage), fresh.stages[each.stage]
         at = run.stages.get(each.stage, new)
-        if each.action == "continue":
-            at = replace(at, state=StageState.OPEN, reviving=True)
+        if each.action in ("continue", "extend"):
+            waits = each.stage in behind and not changing.isdisjoint(spec.suppliers(stage))
+            if stage.for_each and stage.for_each.stage in changing:
+                at = replace(at, passes=(*at.passes, revision))
+            state = StageState.WAITING if waits else StageState.OPEN
+            at = replace(at, state=state, reviving=at.reviving or each.action == "continue")
         elif each.action != "keep":
-            state = StageState.CLEARING if each.action == "redo" else StageState.WAITING
-            at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False)
+            is_cleared = each.action == "redo" or at.state is StageState.CLEARING
+            state = StageState.CLEARING if is_cleared else StageState.WAITING
+            at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False, passes=())
             at = replace(at, opened_unix_ms=0, opened_by=())
         if each.action != "keep":
-            at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="")
+            at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="", is_announced=False)
         stages[each.stage] = replace(at, when=new.when, last_round=new.last_round)
     return replace(
         run,
@@ -157,19 +248,18 @@ def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: b
 
 def later_than(spec: Pipeline, stage: str) -> set[str]:
     """Return a stage and all stages that wait for it, directly or indirectly."""
-    found = {stage}
-    grown = True
-    while grown:
-        grown = False
-        for other in spec.stages:
-            if other.name not in found and found & set(other.needs):
-                found.add(other.name)
-                grown = True
-    return found
+    return spec.later_than(stage)
 
 
-def _kept(name: str, left: Leftovers) -> StageRetry:
-    count = left.failures.get(name)
+def _kept(stage: Stage, at: StageRun, changes: _Changes, left: Leftovers) -> StageRetry:
+    name = stage.name
+    if at.opened_unix_ms and (before := next((it for it in stage.awaits if it in changes), "")):
+        why = (
+            f"it has run before this repair of {before}; if it has used that work, "
+            f"--stage {name} --again redoes it"
+        )
+        return StageRetry(name, "keep", why)
+    count = left.failures.get(name) if at.state is StageState.DONE else 0
     why = f"{count} of its jobs have failed and stay so; --stage {name} retries them"
     return StageRetry(name, "keep", why if count else "")
 
@@ -184,8 +274,8 @@ def _repeats_steps(
     spec: Pipeline, name: str, anew: Mapping[str, str], *, is_avoidable: bool
 ) -> Refused:
     """Return the refusal to redo a durable stage, perhaps only for what a clean-up has removed."""
-    before = [each for each in anew if name in later_than(spec, each)]
-    first = max(before, key=lambda each: len(later_than(spec, each)))
+    before = sorted(spec.earlier_than(name).intersection(anew))
+    first = max(before, key=lambda each: len(spec.later_than(each)))
     root = "" if first == name else f" ({first}: {anew[first]})"
     # The way that repeats nothing comes first.
     safe = (
@@ -215,6 +305,8 @@ def _check_journals(continued: Collection[str], left: Leftovers) -> None:
 
 
 def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
+    if run.state is RunState.STOPPING:
+        raise PipelineRuns("the pipeline is stopping; it can be retried once it has ended")
     names = [each.name for each in spec.stages]
     if request.again and not request.stage:
         detail = f"--again needs --stage; there are {', '.join(names)}"
@@ -223,65 +315,104 @@ def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
         if name not in names:
             detail = f"stage {name!r}; there are {', '.join(names)}"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
+    if request.scope == "done":
+        at = run.stages.get(request.stage)
+        if at is None:
+            raise error_from(ErrorCode.INVALID_OPTION, f"name one of {', '.join(names)}")
+        if at.state not in _ENDED_BADLY and (
+            at.state is not StageState.WAITING or at.opened_unix_ms
+        ):
+            raise Refused(f"stage {request.stage} is {at.state.value}, so it is not marked as done")
     if request.stage and run.fail_fast:
-        for name in sorted((run.causes.keys() & names) - later_than(spec, request.stage)):
+        for name in sorted((run.causes.keys() & names) - spec.later_than(request.stage)):
             detail = f"stage {name} failed, and it does not come after {request.stage}: retry that"
             raise Refused(detail)
 
 
-def _outdated(
+def _add_followers(spec: Pipeline, stages: Mapping[str, StageRun], changes: _Changes) -> bool:
+    """Add the stages that have taken data which changes; return whether there were any."""
+    before = len(changes.anew), len(changes.extended)
+    for stage in (each for each in spec.stages if each.name not in changes.anew):
+        at = stages[stage.name]
+        if at.state is StageState.WAITING and not at.opened_unix_ms:
+            continue
+        for name, takes in _sources(spec, stage):
+            if name not in changes:
+                continue
+            is_stale = takes == "whole" or (takes == "items" and name in changes.anew)
+            # A stage that has not opened was skipped or held back, which is decided anew.
+            if is_stale or stage.when in _REACTING or not at.opened_unix_ms:
+                changes.anew.setdefault(stage.name, f"it follows from {name}")
+            elif takes == "items":
+                changes.extended.setdefault(stage.name, f"for the repaired items of {name}")
+    return before != (len(changes.anew), len(changes.extended))
+
+
+def _sources(spec: Pipeline, stage: Stage) -> Iterator[tuple[str, Literal["whole", "items", ""]]]:
+    """Yield the stages whose end a stage has waited for, and how it takes their data, if at all."""
+    whole = {*stage.input_stages, *(stage.collect.stages if stage.collect else ())}
+    each = stage.for_each.stage if stage.for_each else ""
+    if stage.name in spec.fed:
+        yield from ((it.name, "items") for it in spec.stages if stage.name in it.feeds)
+        whole.add(each)  # further items would come before the added jobs, which are enqueued
+    for name in stage.awaits:
+        # With the id of the pipeline, a job reads results itself.
+        is_whole = name in whole or (bool(stage.id_arg) and name != each)
+        yield name, "whole" if is_whole else "items" if name == each else ""
+    # A stage that opens by a `Size` runs beside the other one, and has not used its results.
+    yield from ((it.stage, "") for it in leaves(stage.gate) if isinstance(it, Ended))
+    if stage.when in _REACTING:
+        yield from ((name, "") for name in stage.removes or ())
+
+
+def _add_removed(
     spec: Pipeline,
     stages: Mapping[str, StageRun],
     request: RetryRequest,
     left: Leftovers,
-    going_on: Collection[str],
-    anew: Collection[str],
-) -> Iterator[tuple[str, str]]:
-    """Yield further stages that have to run anew, each with the reason.
+    changes: _Changes,
+) -> bool:
+    """Add the stages whose output is needed and was removed; return whether there were any.
 
     Raises:
-        Refused: there is no other, and a clean-up does not say what it has removed.
+        Refused: there is none, and a clean-up does not say what it has removed.
     """
-    changing = {*going_on, *anew}
-    for stage in (each for each in spec.stages if each.name not in anew):
-        # A stage that opens by a `Size` runs beside the other one, and has not used its results.
-        sources = [*stage.awaits, *(it.stage for it in leaves(stage.gate) if isinstance(it, Ended))]
-        for name in (name for name in sources if name in changing):
-            yield stage.name, f"it follows from {name}"
-    unknown: dict[str, list[str]] = {}
-    cleaners = [each for each in spec.stages if stages[each.name].released]
+    cleaners = [
+        each
+        for each in spec.stages
+        if stages[each.name].released and (each.when == "always" or each.removes is not None)
+    ]
     # Beside a clean-up without `removes`, an empty `removed` may be meant for that one alone.
-    is_asked = any(each.when == "always" and each.removes is None for each in cleaners)
+    is_asked = any(each.removes is None for each in cleaners)
     if request.removed is not None and not request.removed and not is_asked:
-        return
+        return False
+    count, unknown = len(changes.anew), dict[str, list[str]]()
     for cleaner in cleaners:
-        removed = set(cleaner.removes or ())
-        if cleaner.when == "always" or cleaner.removes is not None:
-            removed.update(request.removed or ())
-        for name in _needed_before(spec, cleaner, changing):
-            if name in anew or not left.done.get(name):
+        for name in _needed_before(spec, cleaner, changes):
+            if name in changes.anew or not left.done.get(name):
                 continue
-            if name in removed:
-                yield name, f"{cleaner.name} has removed what it made"
-            elif cleaner.when == "always" and cleaner.removes is None and request.removed is None:
+            if name in (*(cleaner.removes or ()), *(request.removed or ())):
+                changes.anew[name] = f"{cleaner.name} has removed what it made"
+            elif cleaner.removes is None and request.removed is None:
                 unknown.setdefault(cleaner.name, []).append(name)
-    for name, made in unknown.items():
+    for name, made in unknown.items() if count == len(changes.anew) else ():
         raise Refused(
             f"stage {name} has run, and may have removed what {', '.join(made)} made. Name the "
             f"stages to make again with --removed {made[0]} (removed=[{made[0]!r}]), or none with "
-            f"--nothing-removed (removed=[]); `removes` of stage {name} says it for all runs"
+            f"--nothing-removed (removed=[]); `removes` of stage {name} says it for all runs, and "
+            'a stage that is no clean-up should have when="ended"'
         )
+    return count != len(changes.anew)
 
 
-def _needed_before(spec: Pipeline, cleaner: Stage, changing: set[str]) -> Iterator[str]:
-    """Yield the stages before a clean-up whose output a stage that runs again may need."""
+def _needed_before(spec: Pipeline, cleaner: Stage, changes: _Changes) -> list[str]:
+    """Return the stages before a clean-up whose output a stage that runs again may need."""
     # What follows the clean-up does without that output on a good night too.
-    users = changing - later_than(spec, cleaner.name)
-    users = {name for name in users if spec.stage(name).when == "success"}
-    for stage in spec.stages:
-        later = later_than(spec, stage.name)
-        if stage is not cleaner and cleaner.name in later and later & users:
-            yield stage.name
+    later = spec.later_than(cleaner.name)
+    users = (it for it in spec.stages if it.name in changes and it.name not in later)
+    needed = spec.earlier_than(*(it.name for it in users if it.when not in _REACTING))
+    needed &= spec.earlier_than(cleaner.name)
+    return [stage.name for stage in spec.stages if stage.name in needed]
 
 
 def _check_feeds(spec: Pipeline, opened: Collection[str], anew: Collection[str]) -> None:

@@ -6,7 +6,7 @@ msgpack. The first byte distinguishes the two, as for jobs.
 """
 
 from enum import Enum
-from typing import Any
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 
@@ -14,6 +14,7 @@ from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
+from coord.workers.jobs.stored_fields import Since
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
 Calls = tuple[JobTemplate, ...]
@@ -54,6 +55,18 @@ class Cursor(msgspec.Struct, frozen=True, omit_defaults=True):
     item: int = 0
 
 
+class OptionChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The options of a function before and after a change, as calls without arguments.
+
+    `is_declared` tells a change of its declaration from one of the pipeline's definition.
+    """
+
+    since: ClassVar[int] = 2
+    before: JobTemplate
+    after: JobTemplate
+    is_declared: bool = False
+
+
 class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
     """The progress of a stage.
 
@@ -68,11 +81,18 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
         rounds: how often its policy has retried failed jobs.
         opened_unix_ms: when it opened; 0 if it has not.
         opened_by: the conditions that opened its gate, as text.
-        cause: why it failed, was held back or was skipped.
+        cause: why it failed, was held back, was skipped or was marked as done.
         checked: whether the arguments of its jobs were checked against their functions; see `Job`.
         when, last_round: as in its `Stage`; for workers, which do not read the definition. Without
             `fail_fast`, no job stops others, so `last_round` is None.
         hooked: whether `before_enqueue` has seen its jobs with all their arguments.
+        passes: the revisions at which the stage whose results it takes one by one was repaired.
+            The results between two of them are enqueued after all earlier ones.
+        changes: the options that repairs have changed, oldest first.
+        is_announced: whether an event has told of its failure.
+
+    A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
+    once a repair before it is done.
     """
 
     state: StageState = StageState.WAITING
@@ -89,6 +109,9 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
     when: StageWhen = "success"
     last_round: int | None = None
     hooked: bool = False
+    passes: Annotated[tuple[int, ...], Since(2)] = ()
+    changes: Annotated[tuple[OptionChange, ...], Since(2)] = ()
+    is_announced: Annotated[bool, Since(2)] = False
 
     @property
     def expected(self) -> int:
@@ -122,6 +145,8 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
         may_overlap: whether its schedule allowed several runs at once when it was started.
         fail_fast: as in its definition.
         overdue_unix_ms: when its timeout ends; 0 for never.
+        declared: the options of its functions as workers had published them at its start or last
+            retry, so that the next retry can tell what a release has changed.
     """
 
     name: str
@@ -141,6 +166,7 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     may_overlap: bool = False
     fail_fast: bool = True
     overdue_unix_ms: int = 0
+    declared: Annotated[dict[str, str], Since(2)] = {}
 
     @property
     def title(self) -> str:
@@ -158,6 +184,11 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     def causes(self) -> dict[str, str]:
         """Why each failed stage has failed, by its name."""
         return {name: at.cause for name, at in self.stages.items() if at.state is StageState.FAILED}
+
+    @property
+    def has_only_failed(self) -> bool:
+        """Whether it has ended because of failed stages, and not by a cancel or its timeout."""
+        return self.state is RunState.FAILED and self.cause.startswith("stage ")
 
     def with_stage(self, name: str, stage: StageRun) -> "Run":
         """Return the run with one stage replaced."""

@@ -6,7 +6,8 @@ one of three ways: they are listed (`jobs`), there is one for each result of an 
 can add jobs to any stage that `feeds` names.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
@@ -33,7 +34,7 @@ from coord.workers.jobs.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.templates import limit_names
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
-StageWhen = Literal["success", "failure", "always"]
+StageWhen = Literal["success", "failure", "ended", "always"]
 
 
 class JobTemplate(
@@ -186,7 +187,7 @@ class Collect(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     failures_arg: str = ""
 
 
-class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, dict=True):
     """Some jobs that wait for the same conditions.
 
     Attributes:
@@ -203,9 +204,9 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         feeds: later stages to which jobs of this one may add jobs.
         id_arg: the name of an argument that gives each listed or collecting job the pipeline's id.
         when: how the stages that it waits for must end. "success": all succeed. "failure": one of
-            them fails or is stopped by a failure; otherwise this stage is skipped. "always": in any
-            way. The last two are not stopped by failures of other stages, and "always" only by a
-            hard cancel.
+            them fails or is stopped by a failure; otherwise this stage is skipped. "ended": in any
+            way. "always": likewise, and it is a clean-up, which only a hard cancel stops. Failures
+            of other stages stop none of the last three.
         inputs: further arguments for each of its jobs. The name of a stage stands for the result of
             its only job, or None if it has none; a tuple of names for the list of all results.
         skip_if: how many of the stages that it waits for must be skipped for it to be skipped too.
@@ -270,7 +271,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         """The round, from 0, in which a failed job fails the stage; None if it never does."""
         return {"stop": 0, "retry": self.retries, "continue": None}[self.on_failure]
 
-    @property
+    @cached_property
     def awaits(self) -> tuple[str, ...]:
         """All stages that must end before this one opens, without those in its gate."""
         named = [*self.after, *self.input_stages]
@@ -280,7 +281,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
             named += self.collect.stages
         return tuple(dict.fromkeys(named))
 
-    @property
+    @cached_property
     def needs(self) -> tuple[str, ...]:
         """All stages that this one waits for, including those in its gate."""
         gate = () if self.gate is None else tuple(leaves(self.gate))
@@ -294,6 +295,7 @@ class Pipeline(
     frozen=True,
     omit_defaults=True,
     forbid_unknown_fields=True,
+    dict=True,
 ):
     """A pipeline.
 
@@ -319,13 +321,52 @@ class Pipeline(
 
     def stage(self, name: str) -> Stage:
         """Return the stage with this name, which must exist."""
-        return next(stage for stage in self.stages if stage.name == name)
+        return self._by_name[name]
+
+    @cached_property
+    def _by_name(self) -> dict[str, Stage]:
+        return {stage.name: stage for stage in self.stages}
+
+    @cached_property
+    def _followers(self) -> dict[str, list[str]]:
+        found: dict[str, list[str]] = {stage.name: [] for stage in self.stages}
+        for stage in self.stages:
+            for name in stage.needs:
+                found[name].append(stage.name)
+        return found
+
+    def later_than(self, *names: str) -> set[str]:
+        """Return some stages, and all that wait for them, directly or not."""
+        return reachable(names, self._followers.__getitem__)
+
+    def earlier_than(self, *names: str) -> set[str]:
+        """Return some stages, and all that they wait for, directly or not."""
+        return reachable(names, lambda name: self.stage(name).needs)
+
+    def suppliers(self, stage: Stage) -> set[str]:
+        """Return the stages whose work a stage may rely on.
+
+        The search ends at one that runs after a failure, as that does without the work before it.
+        """
+        return reachable(
+            stage.awaits,
+            lambda it: self.stage(it).awaits if self.stage(it).when == "success" else (),
+        )
+
+    @cached_property
+    def fed(self) -> frozenset[str]:
+        """The stages to which jobs of others may add jobs."""
+        return frozenset(name for stage in self.stages for name in stage.feeds)
 
     @property
     def store_leaves(self) -> list[StoreLeaf]:
         """What its gates wait for outside of the pipeline, without duplicates."""
         found = (leaf for stage in self.stages for leaf in store_leaves(stage.gate))
         return list(dict.fromkeys(found))
+
+    def waits_for_runs_of(self, schedule: str) -> bool:
+        """Tell whether a gate has a `RunDone` of a schedule."""
+        return any(isinstance(it, RunDone) and it.schedule == schedule for it in self.store_leaves)
 
     @property
     def has_run_times(self) -> bool:
@@ -334,8 +375,19 @@ class Pipeline(
             isinstance(leaf, RunTime | RunDone) for at in self.stages for leaf in leaves(at.gate)
         )
 
-    @property
+    @cached_property
     def signal_names(self) -> list[str]:
         """The signals that its gates wait for, without duplicates."""
         found = (name for stage in self.stages for name in signal_names_of(stage.gate))
         return list(dict.fromkeys(found))
+
+
+def reachable(first: Iterable[str], following: Callable[[str], Iterable[str]]) -> set[str]:
+    """Return some names, and all that `following` leads to from them."""
+    found = set(first)
+    left = list(found)
+    while left:
+        new = set(following(left.pop())) - found
+        found |= new
+        left += new
+    return found

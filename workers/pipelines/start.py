@@ -37,7 +37,7 @@ from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import Calls, Run, StageRun, decode_run, encode, encode_run
 from coord.workers.pipelines.spec import KEEP_MS_DEFAULT, CheckedCall, JobTemplate, Pipeline, Stage
 
-SPEC_BYTES_MAX = 256 * 1024  # a larger pipeline has its listed jobs in pages
+SPEC_BYTES_MAX = 512 * 1024  # a larger pipeline has its listed jobs in pages
 PAGE_BYTES = 64 * 1024
 DRAFT_TTL_MS = 30_000
 PAGES_MAX = 1000  # one transaction detaches all of them from the lease
@@ -118,7 +118,10 @@ async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -
     """
     for stage in pipeline.stages:
         refuse_seconds(f"stage {stage.name!r}", stage.gate)
-    await FormatLevel(client, places).check(pipeline)
+    levels = FormatLevel(client, places)
+    await levels.check(pipeline)
+    if any(stage.when == "ended" for stage in pipeline.stages):
+        await levels.require(2, 'a stage with when="ended"')
     if leaves := pipeline.store_leaves:
         await check_pipelines_exist(client, places, leaves)
     own = {call.queue for stage in pipeline.stages for call in stage.calls}

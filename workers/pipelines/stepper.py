@@ -5,8 +5,7 @@ a run requires that the run is as it was read and that this process is still the
 stewards act at once, or a step is sent twice, only one of them takes effect.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 import structlog
@@ -16,19 +15,14 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
-from coord.recipes.parts.interfaces import only
 from coord.workers.gates.condition_reads import Observation
-from coord.workers.jobs.cancellation import cancelled
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
-from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
-from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.states import ENDED, State
-from coord.workers.jobs.transitions import Move, ask_to_end, replay
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import clear_stage
-from coord.workers.pipelines.keys import PipelineKeys, group_of
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import (
     Clear,
     EndJobs,
@@ -42,10 +36,12 @@ from coord.workers.pipelines.plan import (
     stopped_stages,
     with_failure,
 )
-from coord.workers.pipelines.release import Batch, StagePages, limit_reads
+from coord.workers.pipelines.release import BY_NUMBER, Batch, StagePages, limit_reads
 from coord.workers.pipelines.release import next_batch as next_jobs
+from coord.workers.pipelines.results import is_mixed
 from coord.workers.pipelines.run import (
     RUN_ENDED,
+    Cursor,
     Run,
     RunState,
     StageState,
@@ -53,15 +49,13 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.pipelines.stops import STOPPED, failed_stages
-from coord.workers.steward.chore import Tenure, make_moves
+from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
+from coord.workers.pipelines.stops import STOPPED, failed_stages, failure_cause
+from coord.workers.steward.chore import Tenure
 
 JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
-JOBS_AT_ONCE = 256
-
-RetryChildren = Callable[[Tenure, JobId], Awaitable[None]]
-"""Retries the dead children of a durable function; journals are known only to a higher layer."""
+STAGES_A_STEP = 100  # whose jobs are enqueued together, or whose gates open together
 
 log = structlog.get_logger("pipelines")
 
@@ -110,6 +104,7 @@ class Stepper:
         elif run is None:
             log.error("invalid pipeline in the store", pipeline=pipeline)
         else:
+            self._view.notice(pipeline, kv, run)
             await self._step(_At(pipeline, kv, run, self._view.absent_cancels(pipeline)))
 
     def ask_again(self, pipeline: str) -> None:
@@ -131,14 +126,16 @@ class Stepper:
         facts = self._view.facts(at.id, spec, tallies, now_unix_ms)
         facts = evolve(facts, reviving=reviving, observed=observed)
         after = advance(spec, at.run, facts)
-        if at.run.state is RunState.RUNNING:
+        if after != at.run and _is_new(at) and await self._site.levels.is_reached(2):
+            after = msgspec.structs.replace(after, declared=await self._view.declared(spec))
+        if not stopped_stages(at.run, facts):
             self.ask_again(at.id)  # those asked before the pipeline was retried
         self._check_at(at.id, next_check_unix_ms(spec, after, now_unix_ms))
         for each in observed.values():
             self._check_at(at.id, each.wake_unix_ms)
         match next_work(after, facts):
-            case Release(stage):
-                await self._release(at, spec, after, stage)
+            case Release():
+                await self._release(at, spec, after, stopped_stages(after, facts))
             # Stored first: the steps below act on jobs, and rely on the run as it is in the store.
             case _ if after != at.run:
                 await self._commit(at, after)
@@ -156,30 +153,61 @@ class Stepper:
         if unix_ms is not None:
             self.looks[pipeline] = min(unix_ms, self.looks.get(pipeline, unix_ms))
 
-    async def _release(self, at: _At, spec: Pipeline, after: Run, name: str) -> None:
-        is_fed = any(name in stage.feeds for stage in spec.stages)
-        stage = spec.stage(name)
-        pages = StagePages(self._site.client, self._places, at.id, stage, is_fed, after.causes)
+    async def _release(self, at: _At, spec: Pipeline, run: Run, stopped: Collection[str]) -> None:
+        """Enqueue the next jobs of the open stages, as far as they fit into one transaction."""
+        open_ = (name for name, it in run.stages.items() if it.state is StageState.OPEN)
+        names = [name for name in open_ if not run.stages[name].reviving and name not in stopped]
         while True:
-            now_unix_ms = self._site.timer.now_unix_ms()
-            try:
-                batch = await next_jobs(
-                    pages, after.stages[name], now_unix_ms, self._limited, after.tags, after.info
-                )
-            except Misuse as error:
-                await self._fail(at, after, name, str(error))
-                return
-            if not await self._send(at, after.with_stage(name, batch.stage), name, batch):
+            batches: dict[str, Batch] = {}
+            for name in names[:STAGES_A_STEP]:
+                try:
+                    batches[name] = await self._batch(at.id, spec, run, name, [*batches.values()])
+                except Misuse as error:
+                    await self._fail(at, run, name, str(error))
+                    return
+                if batches[name].stage.state is StageState.OPEN:
+                    break
+            if not await self._send(at, run, batches):
                 return
 
-    async def _send(self, at: _At, after: Run, stage: str, batch: Batch) -> bool:
-        """Send a batch; return whether it failed because of a limit that is known now."""
-        reads = limit_reads(self._site.places, batch.queues)
-        steps = batch.steps
-        if batch.stage.state is StageState.OPEN:
-            steps += self._filling(at, stage, batch.filled)
-        found = await self._commit(at, after, steps, batch.compare, reads)
-        limited = {queue for queue, limit in zip(batch.queues, found, strict=False) if limit.kvs}
+    async def _batch(
+        self, pipeline: str, spec: Pipeline, run: Run, name: str, beside: Sequence[Batch]
+    ) -> Batch:
+        site, stage, at = self._site, spec.stage(name), run.stages[name]
+        takes_results = stage.collect or stage.inputs or (stage.for_each and not at.released)
+        is_current = bool(takes_results) and await site.levels.is_reached(2)
+        source = stage.for_each.stage if stage.for_each and at.cursor == Cursor() else ""
+        if is_current and source and await is_mixed(site.client, site.places, pipeline, source):
+            at = msgspec.structs.replace(at, cursor=Cursor(BY_NUMBER))
+        causes = run.causes if stage.collect else {}
+        pages = StagePages(
+            site.client,
+            self._places,
+            pipeline,
+            stage,
+            name in spec.fed,
+            causes,
+            at.passes,
+            is_current,
+        )
+        now_unix_ms = site.timer.now_unix_ms()
+        return await next_jobs(
+            pages, at, now_unix_ms, self._limited, run.tags, run.info, beside=beside
+        )
+
+    async def _send(self, at: _At, run: Run, batches: Mapping[str, Batch]) -> bool:
+        """Send batches; return whether that failed because of a limit that is known now."""
+        steps = [op for batch in batches.values() for op in batch.steps]
+        for name, batch in batches.items():
+            if batch.stage.state is StageState.OPEN:
+                steps += self._filling(at, name, batch.filled)
+        stages = run.stages | {name: batch.stage for name, batch in batches.items()}
+        compare = dict.fromkeys(each for batch in batches.values() for each in batch.compare)
+        queues = tuple(dict.fromkeys(each for batch in batches.values() for each in batch.queues))
+        reads = limit_reads(self._site.places, queues)
+        after = msgspec.structs.replace(run, stages=stages)
+        found = await self._commit(at, after, steps, tuple(compare), reads)
+        limited = {queue for queue, limit in zip(queues, found, strict=False) if limit.kvs}
         self._limited |= limited
         return bool(limited)
 
@@ -192,14 +220,16 @@ class Stepper:
         queues = sorted({JobId.parse(job).queue for job in jobs})[:JOBS_AT_ONCE]
         if len(jobs) > 1 and (marks := self._filling(at, stage, queues)):
             await self._site.client.txn(self._guards(at), marks)
+        changes = at.run.stages[stage].changes
+        failed = StageJobs(self._term, self._site, at.id, stage, self._children, changes)
         try:
-            await StageJobs(self._term, self._site, at.id, stage, self._children).put_back(jobs)
-        except JobsGone as error:
+            await failed.put_back(jobs)
+        except (JobsGone, Misuse) as error:
             await self._fail(at, at.run, stage, str(error))
 
     async def _end_jobs(self, at: _At, facts: Facts) -> None:
         asked = self._asked.setdefault(at.id, set())
-        cause = STOPPED + at.run.cause
+        cause = STOPPED + (at.run.cause or "a repair runs its stage anew")
         for name in stopped_stages(at.run, facts):
             jobs = sorted(facts.tally(name).open - asked)
             if jobs:
@@ -251,17 +281,33 @@ class Stepper:
         filled = [
             ops.delete(self._places.filling(at.id, name), prefix=True)
             for name, each in at.run.stages.items()
-            if each.state is StageState.OPEN
+            if each.state is StageState.OPEN and (each.released or each.reviving)
             if after.stages[name].state is not StageState.OPEN or after.state in RUN_ENDED
         ]
+        after, events = await self._announcing(at.id, after)
         reply = await self._site.client.txn(
             [*self._guards(at), *ended, *drained, *compare],
-            [*noting(self._places, at.id, after), *notices, *filled, *steps],
+            [*noting(self._places, at.id, after), *events, *notices, *filled, *steps],
             otherwise,
         )
         if reply.succeeded:
             return []
         return [found for found in reply.replies if isinstance(found, RangeReply)]
+
+    async def _announcing(self, pipeline: str, run: Run) -> tuple[Run, list[TxnOp]]:
+        """Tell of the stages that have failed while other branches go on."""
+        causes = run.causes if run.state is RunState.RUNNING and not run.fail_fast else {}
+        new = [name for name in causes if not run.stages[name].is_announced]
+        if not new or not await self._site.levels.is_reached(2):
+            return run, []
+        for name in new:
+            run = run.with_stage(name, msgspec.structs.replace(run.stages[name], is_announced=True))
+        cause = "; ".join(failure_cause(name, causes[name]) for name in new)
+        event = LifecycleEvent(
+            EventType.PIPELINE_FAILED, run.name, pipeline, self._site.timer.now_unix_ms(), cause
+        )
+        indexed = ops.put(self._places.failed_of(run.info) + pipeline.encode())
+        return run, [emit(self._places.space, event, run.info), indexed]
 
     def _guards(self, at: _At) -> list[Compare]:
         unchanged = ops.modified(at.kv.key, "==", at.kv.mod_revision)
@@ -271,6 +317,11 @@ class Stepper:
     def _forget(self, pipeline: str) -> None:
         self._view.forget(pipeline)
         self._asked.pop(pipeline, None)
+
+
+def _is_new(at: _At) -> bool:
+    """Tell whether a pipeline is as its start has stored it."""
+    return at.kv.version == 1 and not at.run.retries
 
 
 def open_jobs(places: PipelineKeys, pipeline: str, stage: str) -> Compare:
@@ -292,13 +343,14 @@ def noting(places: PipelineKeys, pipeline: str, after: Run) -> list[TxnOp]:
         cause=after.cause,
         schedule=after.schedule,
     )
+    is_known = after.has_only_failed and all(after.stages[it].is_announced for it in after.causes)
     return [
         *([ops.delete(standing)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),
         ops.delete(places.stops_of(pipeline), prefix=True),
         *record_outcome(places.space, after.info, pipeline, after.outcome, cancels),
         *_index_failure(places, pipeline, after),
-        emit(places.space, event, after.info),
+        *([] if is_known else [emit(places.space, event, after.info)]),
         ops.put(places.end(pipeline), encode_run(after)),
         ops.put(places.forget_at(after.ended_unix_ms + after.keep_ms, pipeline)),
     ]
@@ -310,108 +362,3 @@ def _index_failure(places: PipelineKeys, pipeline: str, ended: Run) -> list[TxnO
         return [ops.put(prefix + pipeline.encode())]
     makes_up = ended.state is RunState.DONE and prefix != places.failed
     return [ops.delete(prefix, prefix=True)] if makes_up else []
-
-
-class JobsGone(Exception):
-    """Failed jobs are no longer stored and cannot be retried."""
-
-
-@frozen
-class StageJobs:
-    """Cancels the open jobs of a stage, or retries its failed ones, many at once.
-
-    Both read all jobs first, and each job has its own conditions, so a job that changes its state
-    meanwhile is simply handled again. The run is not changed, because the groups of the jobs show
-    the progress.
-    """
-
-    term: Tenure
-    site: Site
-    pipeline: str
-    stage: str
-    children: RetryChildren | None = None
-
-    async def end(self, jobs: Sequence[str], cause: str) -> list[str]:
-        """Cancel open jobs: at once if they wait, by a request to their workers if they run.
-
-        Returns:
-            The jobs whose workers were asked.
-
-        Raises:
-            NotLeader: the term is over.
-        """
-        asked: list[str] = []
-        for first in range(0, len(jobs), JOBS_AT_ONCE):
-            names = jobs[first : first + JOBS_AT_ONCE]
-            found = await asyncio.gather(*(find(self.site, JobId.parse(name)) for name in names))
-            moves = []
-            for name, job in zip(names, found, strict=True):
-                moves.append(await self._ending(name, job, cause))
-                if job is not None and job.state is State.HELD:
-                    asked.append(name)
-            await make_moves(self.term, moves)
-        return asked
-
-    async def put_back(self, jobs: Sequence[str]) -> None:
-        """Return jobs that ended without success to their queues.
-
-        Raises:
-            JobsGone: some of them are no longer stored; the message names one.
-            NotLeader: the term is over.
-        """
-        gone: list[str] = []
-        for first in range(0, len(jobs), JOBS_AT_ONCE):
-            names = jobs[first : first + JOBS_AT_ONCE]
-            found = await asyncio.gather(*map(self._replaying, names))
-            gone += [name for name, move in zip(names, found, strict=True) if move is None]
-            moves = [move for move in found if move is not None and move.ops]
-            await make_moves(self.term, moves)
-        if gone:
-            raise JobsGone(f"{len(gone)} jobs are no longer stored, {gone[0]} among them")
-
-    async def _ending(self, name: str, found: JobStatus | None, cause: str) -> Move:
-        if found is None or found.state in ENDED:
-            return self._close(name)
-        if found.state is State.HELD:
-            return ask_to_end(self.site.places, found.id, found.kv, cause)
-        return await cancelled(self.site, found, cause)
-
-    def _close(self, name: str) -> Move:
-        """Return the step for a job that is open in its group but was deleted from its queue."""
-        places, group, key = self.site.places, group_of(self.pipeline, self.stage), name.encode()
-        ending = JobOutcome(State.CANCELLED, "", cause="it was removed by hand")
-        at, item = places.queue(JobId.parse(name).queue), JobId.parse(name).item.encode()
-        return Move(
-            (
-                # If the job has ended properly meanwhile, its real ending must not be overwritten.
-                ops.exists(places.group_open(group) + key),
-                *(ops.missing(place + item) for place in (at.ready, at.later, at.parked)),
-            ),
-            (
-                ops.delete(places.group_open(group) + key),
-                ops.put(places.group_ended(group) + key, encode_ending(ending)),
-            ),
-        )
-
-    async def _replaying(self, name: str) -> Move | None:
-        """Return the step that retries a job, empty if that is done already; None if it is gone."""
-        places, job_id = self.site.places, JobId.parse(name)
-        group, at = group_of(self.pipeline, self.stage), places.queue(job_id.queue)
-        item, key = job_id.item.encode(), name.encode()
-        reads: list[TxnOp] = [
-            ops.get(at.dead + item),
-            ops.get(places.group_kept(group) + key),
-            ops.get(places.group_ended(group) + key),
-            ops.get(at.limit),
-        ]
-        reply = await self.site.client.txn(success=reads)
-        dead, kept, ended, limit = map(only, reply.replies)
-        if ended is None:
-            return Move((), ())
-        kv = dead or kept
-        job = None if kv is None else decode_job(kv.value)
-        if kv is None or job is None:
-            return None
-        if job.is_durable and self.children is not None:
-            await self.children(self.term, job_id)
-        return replay(places, job_id, kv, job, queue_limited=limit is not None)

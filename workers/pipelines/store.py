@@ -6,7 +6,6 @@ MaybeDone. Repeating it does no harm, except for `start`, which starts a second 
 has a key.
 """
 
-import logging
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from datetime import date, timedelta
 
@@ -24,7 +23,6 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import stored_params
 from coord.workers.errors import (
-    NotEnded,
     PipelineEnded,
     PipelineRuns,
     UnknownPipeline,
@@ -32,17 +30,19 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waits import time_limit
 from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
+from coord.workers.pipelines.job_repair import give_up
 from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.repair import carry_out, check_alone, decision
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import (
@@ -54,18 +54,14 @@ from coord.workers.pipelines.retry_plan import taken_up as taken_up
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
-    StageState,
     decode_pipeline,
     decode_run,
 )
 from coord.workers.pipelines.run_steps import check_not_replaced, remembering_steps
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import cancel_steps
-from coord.workers.pipelines.unique_keys import stages_holding_keys
 
 LIST_PIPELINES = 100
-
-log = logging.getLogger("coord.workers")
 
 
 class PipelineStore:
@@ -303,10 +299,8 @@ class PipelineStore:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
         request = RetryRequest(stage, again, stage_names(removed))
         retry = await self._prepare_retry(pipeline, request, definition)
-        if _is_exclusive(retry.run) and not overlap:
-            standing = self.places.space.standing(retry.run.schedule)
-            for other in (await self.site.client.get(standing, prefix=True, limit=1)).kvs:
-                raise self._not_ended(retry.run, other)
+        if not overlap:
+            await check_alone(self.site, retry)
         return retry.plan
 
     @recorded("pipeline", is_rare=True)
@@ -320,7 +314,9 @@ class PipelineStore:
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
     ) -> None:
-        """Continue a pipeline that has ended, and redo all that follows from what this changes.
+        """Run the failed jobs of a pipeline again, and whatever has taken their data.
+
+        They get the current options of their functions. Other branches may still be running.
 
         Args:
             pipeline: the id of the pipeline.
@@ -335,10 +331,11 @@ class PipelineStore:
                 run anew if they may be needed. An empty list says that nothing deleted is needed.
                 That overrides `removes` too, unless a stage with when="always" and without
                 `removes` has run.
-            definition: replaces the stored one. Stages whose jobs differ run anew.
+            definition: replaces the stored one. Stages whose functions or arguments differ run
+                anew, with all that follows them.
 
         Raises:
-            PipelineRuns: it has not ended.
+            PipelineRuns: it is stopping, or is running without a failure.
             NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
             Refused: the result could be wrong; the message names the stage and the way out.
@@ -346,14 +343,61 @@ class PipelineStore:
             Misuse: there is no such stage, or the definition is invalid.
         """
         request = RetryRequest(stage, again, stage_names(removed))
+        await self._repair(pipeline, request, definition, overlap=overlap)
+
+    @recorded("pipeline", "mark done", is_rare=True)
+    async def mark_done(
+        self,
+        pipeline: str,
+        stage: str,
+        reason: str,
+        *,
+        by: str = "",
+        removed: Collection[str] | None = None,
+    ) -> None:
+        """Let a stage count as done although it has failed or not run; those after it go on.
+
+        Args:
+            pipeline: the id of the pipeline.
+            stage: a stage that has failed, was held back, or is waiting. Its failed jobs stay so.
+            reason: why, for people; it is stored with the stage.
+            by: who decides it; by default, the user of the cluster.
+            removed: as for `retry`.
+
+        Raises:
+            Refused: the stage is running or has succeeded, or as for `retry`; nothing was done.
+            UnknownPipeline: there is no such pipeline, or it was deleted.
+            Misuse: there is no such stage, or no reason.
+        """
+        said = await decision(self.site, "marked as done", reason, by)
+        request = RetryRequest(stage, removed=stage_names(removed), scope="done", reason=said)
+        await self._repair(pipeline, request, None, overlap=True)
+
+    @recorded("job", "give up", is_rare=True)
+    async def give_up(self, job: JobId | str, reason: str, *, by: str = "") -> None:
+        """Let a pipeline do without a failed job, which then counts as skipped and is deleted.
+
+        If it was the last failed job of a failed stage, the pipeline goes on.
+
+        Args:
+            job: the id of the job, which may have been deleted before.
+            reason: why, for people; it is stored with the stage.
+            by: who decides it; by default, the user of the cluster.
+
+        Raises:
+            Refused: no pipeline has such a failed job. Or it was given up, and the pipeline
+                cannot go on; the message says which.
+            Misuse: there is no reason.
+        """
+        said = await decision(self.site, "given up", reason, by)
+        await give_up(self.site, JobId.parse(job), said)
+
+    async def _repair(
+        self, pipeline: str, request: RetryRequest, definition: Pipeline | None, *, overlap: bool
+    ) -> None:
         for _ in range(TRIES_MAX):
             retry = await self._prepare_retry(pipeline, request, definition)
-            with if_permitted():
-                await self._warn_of_unique_keys(pipeline, retry.ended, retry.after)
-            if await self._reopen(pipeline, retry, overlap=overlap):
-                for each in retry.plan:
-                    if each.action != "redo" and each.why:
-                        log.warning("stage %s: %s", each.stage, each.why)
+            if await carry_out(self.site, retry, overlap=overlap):
                 return
         raise Contended
 
@@ -370,39 +414,6 @@ class PipelineStore:
             with if_permitted():
                 await check_not_replaced(self.site, pipeline, retry.run)
         return retry
-
-    async def _warn_of_unique_keys(self, pipeline: str, ended: KeyValue, after: Run) -> None:
-        """The keys are not freed, because a window promises at most one job within it."""
-        anew = {name for name, at in after.stages.items() if at.state is StageState.CLEARING}
-        holding = await stages_holding_keys(
-            self.site.client, self.places.space, pipeline, anew, ended.mod_revision
-        )
-        for stage in sorted(holding):
-            log.warning(
-                "stage %s: spawned jobs of its last run hold unique keys; "
-                "they do not run anew before their windows end",
-                stage,
-            )
-
-    async def _reopen(self, pipeline: str, retry: PreparedRetry, *, overlap: bool) -> bool:
-        """Make an ended pipeline live again; return False if it has changed since it was read."""
-        ended, run, move = retry.ended, retry.run, retry.reopening(self.places)
-        standing, guards = self.places.space.standing(run.schedule), list(move.compare)
-        steps = [*move.ops, *record_outcome(self.places.space, run.info, pipeline, None)]
-        if _is_exclusive(run):
-            steps.append(ops.put(standing + pipeline.encode()))
-            guards += [] if overlap else [ops.missing(standing, prefix=True)]
-        reads = [ops.get(ended.key), ops.get(standing, prefix=True, limit=1)]
-        reply = await self.site.client.txn(guards, steps, reads)
-        if not reply.succeeded:
-            current, other = map(only, reply.replies)
-            if current == ended and other is not None:
-                raise self._not_ended(run, other)
-        return reply.succeeded
-
-    def _not_ended(self, run: Run, other: KeyValue) -> NotEnded:
-        standing = self.places.space.standing(run.schedule)
-        return NotEnded(run.schedule, other.key.removeprefix(standing).decode())
 
     @recorded("pipeline")
     async def remove(self, pipeline: str) -> None:
@@ -480,11 +491,6 @@ def stage_names(given: Collection[str] | None) -> tuple[str, ...] | None:
     if given is None:
         return None
     return (given,) if isinstance(given, str) else tuple(sorted(given))
-
-
-def _is_exclusive(run: Run) -> bool:
-    """Tell whether no other run of its schedule may be active beside it."""
-    return bool(run.schedule) and not run.may_overlap
 
 
 def _checked(pipeline: str) -> str:

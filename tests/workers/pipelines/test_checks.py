@@ -59,7 +59,7 @@ BAD = [
         "bytes are allowed|524288 are allowed",
     ),
     (_p(Stage("s", (JobTemplate("a", {"x": object()}),))), "cannot be kept"),
-    (_p(*(Stage(f"s{n}", A) for n in range(201))), "201 stages"),
+    (_p(*(Stage(f"s{n}", A) for n in range(1001))), "1001 stages"),
 ]
 
 

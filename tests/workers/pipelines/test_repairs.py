@@ -178,9 +178,10 @@ def test_a_failure_holds_back_only_what_depends_on_it(kit: Kit) -> None:
     last = making("last", "d", after=("other",))
     made = night(kit, load, REPORT, other, last, fails="a", fail_fast=False)
     assert states(kit, made) == "failed: failed cancelled done done"
-    assert sorted(effects[:-1]) == ["bb", "c", "d"]
-    assert effects[-1].startswith("alert stage load failed")
-    assert effects[-1].endswith("a is broken")
+    alert, *others = sorted(effects)
+    assert others == ["bb", "c", "d"]
+    assert alert.startswith("alert stage load failed")
+    assert alert.endswith("a is broken")
     retry(kit, made)
     assert (results(kit, made, "report"), effects[4:]) == ([3], ["a"])
 
@@ -190,7 +191,7 @@ def test_a_clean_up_waits_for_all_that_runs_before_it(kit: Kit) -> None:
     both = replace(PUBLISH, after=("load", "slow"))
     last = making("last", "last", after=("publish",), when="always")
     night(kit, making("load", "a"), slow, both, last, fails="a", fail_fast=False)
-    assert effects[:2] == ["slow", "last"]
+    assert effects[1:] == ["slow", "last"]  # after the alert
 
 
 def test_the_early_return_of_a_stopped_job_does_not_count(kit: Kit) -> None:
@@ -252,8 +253,9 @@ def test_what_was_made_from_an_ignored_failure_is_made_again(kit: Kit) -> None:
 
 
 def test_a_retry_repeats_recorded_steps_only_on_request(kit: Kit) -> None:
-    billing = Stage("bill", listed(bill.call("ann", 1)), after=("load",))
-    made = night(kit, making("load", "a", on_failure="continue"), billing, fails="a")
+    billing = Stage("bill", (template(bill, customer="ann"),), inputs={"amount": "count"})
+    count = replace(REPORT, name="count")
+    made = night(kit, making("load", "a", on_failure="continue"), count, billing, fails="a")
     with pytest.raises(
         Refused, match=r"stage bill .* repeat their recorded steps, with new values"
     ):
@@ -270,6 +272,19 @@ def test_what_a_clean_up_has_removed_is_made_again(kit: Kit) -> None:
 
 def test_a_failure_after_a_charge_and_a_clean_up_is_repaired_without_charging(kit: Kit) -> None:
     billing = Stage("bill", listed(bill.call("ann", 1)), after=("load",))
+    stages = making("load", "a"), billing, making("publish", "p", after=("bill",))
+    made = night(kit, *stages, replace(TIDY, removes=("load",)), fails="p", fail_fast=False)
+    retry(kit, made)
+    assert [each for each in effects if each in ("a", "charge ann", "p")] == [
+        "a",
+        "charge ann",
+        "a",
+        "p",
+    ]
+
+
+def test_a_charge_is_not_repeated_for_what_a_clean_up_has_removed(kit: Kit) -> None:
+    billing = Stage("bill", (template(bill, customer="ann"),), inputs={"amount": "load"})
     stages = making("load", "a"), billing, making("publish", "p", after=("bill",))
     made = night(kit, *stages, replace(TIDY, removes=("load",)), fails="p", fail_fast=False)
     with pytest.raises(Refused, match=r"tidy has removed .* --nothing-removed.* load --again"):

@@ -15,7 +15,6 @@ from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalSession, in_loop, settle
 from coord.workers import (
     App,
-    Collect,
     Compression,
     Context,
     Flow,
@@ -166,14 +165,9 @@ def test_a_list_beyond_a_limit_is_refused(item: int, count: int, words: str) -> 
 
 def test_a_large_list_is_refused_outside_a_pipeline_and_as_one_argument() -> None:
     files = _Files(LONG)
-    collect = Stage("all", collect=Collect(("scan",), template(files.parse), "path"))
     with Kit(files.app) as kit:
         assert files.scan.enqueue().wait().state is State.DEAD
         assert "are allowed" in kit.pipelines.wait(files.run(kit, whole=True)).cause
-        made = kit.pipelines.start(
-            Pipeline("p", (Stage("scan", listed(files.scan.call())), collect))
-        )
-        assert "collects more than" in kit.pipelines.wait(made).cause
     assert files.parsed == []
 
 

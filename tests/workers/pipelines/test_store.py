@@ -59,16 +59,16 @@ def _many(count: int) -> Pipeline:
 @in_loop
 async def test_many_jobs_are_written_in_pages_and_enqueued_in_their_order() -> None:
     world = PipelineWorld()
-    made = await world.store.start(_many(10_000))
+    made = await world.store.start(_many(20_000))
     assert await world.count(b"coord/pipeline/jobs/") > 3
     assert await world.count(b"coord/pipeline/draft/") == 0
     assert world.cluster.store.lease_count == 0
     async with world.steward():
-        while await world.count(b"coord/queue/default/ready/") < 10_000:
+        while await world.count(b"coord/queue/default/ready/") < 20_000:
             await settle()
         worker = await world.worker()
         assert [held.job.args["n"] for held in await worker.take(limit=1000)] == list(range(1000))
-        assert (await world.store.status(made)).stages["s"].released == 10_000
+        assert (await world.store.status(made)).stages["s"].released == 20_000
 
 
 @pytest.mark.parametrize("writes", range(6))
@@ -240,10 +240,11 @@ async def test_a_pipeline_whose_spec_is_unreadable_fails_and_holds_up_nobody() -
 
 @pytest.mark.parametrize("size_bytes", [600_000, 524_280])
 @in_loop
-async def test_results_that_do_not_fit_into_a_job_fail_the_stage_that_collects_them(
+async def test_beside_an_older_worker_results_must_fit_into_the_job_that_collects_them(
     size_bytes: int,
 ) -> None:
     world = PipelineWorld()
+    await world.client.put(world.places.workers + b"older")
     spec = Pipeline(
         "p",
         (

@@ -1,0 +1,159 @@
+"""Retries or gives up one failed job of a pipeline; the rest follows as for any retry."""
+
+import logging
+
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
+from coord.recipes.errors import Contended
+from coord.recipes.parts.paging import Pages, read_keys
+from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
+from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import Move
+from coord.workers.pipelines.journals import forget_stopped
+from coord.workers.pipelines.keys import PipelineKeys, group_of, stage_of
+from coord.workers.pipelines.repair import carry_out
+from coord.workers.pipelines.results import failures
+from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
+from coord.workers.pipelines.retry_plan import RetryRequest
+from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, RunState, StageState, decode_run
+from coord.workers.pipelines.run_steps import check_not_replaced
+from coord.workers.pipelines.stage_jobs import removing, reviving
+
+PAGE_RUNS = 64
+JOINING_MS = 5_000  # so long, further jobs join a repair of their stage without a plan of their own
+
+log = logging.getLogger("coord.workers")
+
+
+async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> bool | None:
+    """Run a dead job of a stage again, and what takes its data; `noted` is written with that.
+
+    Returns:
+        Whether it was done; False after a concurrent change. None if the job is to run by itself,
+        because its pipeline cannot go on, and has made nothing without it.
+
+    Raises:
+        Refused: its stage is done, and what has followed cannot be put right.
+    """
+    assert found.job is not None
+    pipeline, stage = stage_of(found.job.group) or ("", "")
+    kv, run = await _run(site, pipeline)
+    if kv is None or run is None or stage not in run.stages:
+        return None
+    at = run.stages[stage]
+    is_recent = site.timer.now_unix_ms() - at.since_unix_ms < JOINING_MS
+    if run.retries and is_recent and at.state in (StageState.OPEN, StageState.RUNNING):
+        move = await reviving(site, found.id, found.kv, found.job, at.changes)
+        guards = [ops.modified(kv.key, "==", kv.mod_revision), *move.compare]
+        return (await send(site.client, site.places, guards, [*move.ops, *noted])).succeeded
+    try:
+        retry = await _prepared(site, pipeline, run, RetryRequest(stage, scope="job"), found.id)
+    except Refused as error:
+        if run.stages[stage].state in STAGE_ENDED_WELL:
+            raise
+        log.warning("job %s runs again, but its pipeline does not go on: %s", found.id, error)
+        return None
+    at, beside = retry.after.stages[stage], Move((), noted)
+    if at.state is StageState.OPEN:  # otherwise the steward puts it back, once its input is there
+        was_reviving = retry.run.stages[stage].reviving or retry.run.fail_fast
+        retry = retry.with_stage(stage, replace(at, reviving=was_reviving))
+        move = await reviving(site, found.id, found.kv, found.job, at.changes)
+        beside = Move(move.compare, (*move.ops, *noted))
+    return await carry_out(site, retry, overlap=True, beside=beside)
+
+
+async def _prepared(
+    site: Site, pipeline: str, run: Run, request: RetryRequest, job: str = ""
+) -> PreparedRetry:
+    """Plan a repair that must not take back a cancel, or be stopped again by another failure."""
+    way_out = f"`coord pipeline retry {pipeline} --stage {request.stage}` continues it"
+    if run.state in (RunState.CANCELLED, RunState.FAILED) and not run.has_only_failed:
+        raise Refused(f"it was stopped ({run.cause}); {way_out}")
+    for stage in run.causes if run.fail_fast else ():
+        async for other in failures(site.client, site.places, pipeline, stage):
+            if other.job != job:
+                raise Refused(f"job {other.job} has failed too; {way_out}")
+    retry = await prepare_retry(site, pipeline, request, None)
+    with if_permitted():
+        await check_not_replaced(site, pipeline, retry.run)
+    return retry
+
+
+async def give_up(site: Site, job_id: JobId, reason: str) -> None:
+    """Let a failed job count as skipped; see `PipelineStore.give_up`."""
+    pipeline, stage = await _skip(site, job_id, reason)
+    for _ in range(TRIES_MAX):
+        _, run = await _run(site, pipeline)
+        if run is None or stage not in run.causes:
+            return
+        if await anext(failures(site.client, site.places, pipeline, stage), None):
+            return
+        try:
+            retry = await _prepared(site, pipeline, run, RetryRequest(stage, scope="stage"))
+        except Refused as error:
+            text = f"job {job_id} is given up, but its pipeline does not go on: {error}"
+            raise Refused(text) from None
+        if await carry_out(site, retry, overlap=True):
+            return
+    raise Contended
+
+
+async def _skip(site: Site, job_id: JobId, reason: str) -> tuple[str, str]:
+    """Replace the ending of a failed job, and delete the job; return its pipeline and stage."""
+    places, name = site.places, job_id.encode()
+    for _ in range(TRIES_MAX):
+        group = await _group_of(site, job_id)
+        keys = (places.group_ended(group) + name, places.group_kept(group) + name)
+        dead = places.queue(job_id.queue).dead + job_id.item.encode()
+        ended, kept, kv = await read_keys(site.client, [*keys, dead])
+        ending, family = ended and decode_ending(ended.value), stage_of(group)
+        if not ended or not ending or not family or ending.state is State.DONE:
+            raise Refused(f"no pipeline has a failed job {job_id}; nothing was done")
+        skipped = JobOutcome(
+            State.DONE, ending.name, ended_unix_ms=site.timer.now_unix_ms(), skipped=reason
+        )
+        guards = [ops.modified(ended.key, "==", ended.mod_revision)]
+        steps: list[TxnOp] = [ops.put(ended.key, encode_ending(skipped))]
+        if kept and not await forget_stopped(site.client, places, [kept.key], guards):
+            continue
+        if kv := kv or kept:
+            move = removing(site, job_id, kv, decode_job(kv.value))
+            guards, steps = [*guards, *move.compare], [*steps, *move.ops]
+        if (await send(site.client, places, guards, steps)).succeeded:
+            return family
+    raise Contended
+
+
+async def _group_of(site: Site, job_id: JobId) -> str:
+    """Return the group of a job; one that was deleted is looked for in the failed stages."""
+    if (found := await find(site, job_id)) and (known := found.job or found.ending) and known.group:
+        return known.group
+    places = PipelineKeys(site.places)
+    for prefix in (places.live, places.ended):
+        async for page in Pages(site.client, prefix, limit=PAGE_RUNS):
+            groups = [
+                group_of(kv.key.removeprefix(prefix).decode(), stage)
+                for kv in page.kvs
+                if (run := decode_run(kv.value)) and run.state is not RunState.DONE
+                for stage, at in run.stages.items()
+                if at.opened_unix_ms and at.state not in STAGE_ENDED_WELL
+            ]
+            keys = [site.places.group_ended(group) + job_id.encode() for group in groups]
+            for group, kv in zip(groups, await read_keys(site.client, keys), strict=True):
+                if kv is not None:
+                    return group
+    return ""
+
+
+async def _run(site: Site, pipeline: str) -> tuple[KeyValue | None, Run | None]:
+    places = PipelineKeys(site.places)
+    live, ended = await read_keys(site.client, [places.run(pipeline), places.end(pipeline)])
+    kv = live or ended
+    return kv, decode_run(kv.value) if kv else None

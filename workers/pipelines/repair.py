@@ -1,0 +1,97 @@
+"""Carries out a prepared retry for a program, and keeps the runs of a schedule apart."""
+
+import logging
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse
+from coord.recipes.parts.interfaces import only
+from coord.workers.errors import NotEnded
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.transitions import Move
+from coord.workers.pipelines.keys import PipelineKeys
+from coord.workers.pipelines.retries import PreparedRetry
+from coord.workers.pipelines.run import StageState
+from coord.workers.pipelines.unique_keys import stages_holding_keys
+
+_NOTHING = Move((), ())
+
+log = logging.getLogger("coord.workers")
+
+
+async def carry_out(
+    site: Site, retry: PreparedRetry, *, overlap: bool, beside: Move = _NOTHING
+) -> bool:
+    """Let a pipeline go on, together with another step; return False if either has changed.
+
+    Raises:
+        NotEnded: without `overlap`, see `check_alone`.
+    """
+    run, pipeline, move = retry.run, retry.pipeline, retry.reopening(PipelineKeys(site.places))
+    guards = [*move.compare, *beside.compare]
+    steps = [*move.ops, *beside.ops, *record_outcome(site.places, run.info, pipeline, None)]
+    if run.schedule and not run.may_overlap and not retry.is_live:
+        standing = site.places.standing(run.schedule)
+        steps.append(ops.put(standing + pipeline.encode()))
+        if not overlap and _needs_turn(retry):
+            guards.append(ops.missing(standing, prefix=True))
+    with if_permitted():
+        await _warn_of_unique_keys(site, retry)
+    if not (await send(site.client, site.places, guards, steps)).succeeded:
+        if not overlap:
+            await check_alone(site, retry)
+        return False
+    for each in retry.plan:
+        if each.action in ("keep", "continue") and each.why:
+            log.warning("stage %s: %s", each.stage, each.why)
+    return True
+
+
+async def check_alone(site: Site, retry: PreparedRetry) -> None:
+    """Refuse to reopen a pipeline beside another run of a schedule that forbids this.
+
+    Raises:
+        NotEnded: there is such a run.
+    """
+    if _needs_turn(retry):
+        standing = site.places.standing(retry.run.schedule)
+        other = only(await site.client.get(standing, prefix=True, limit=1))
+        if other and (started := other.key.removeprefix(standing).decode()) != retry.pipeline:
+            raise NotEnded(retry.run.schedule, started)
+
+
+def _needs_turn(retry: PreparedRetry) -> bool:
+    run = retry.run
+    if not run.schedule or run.may_overlap or retry.is_live:
+        return False
+    return not retry.spec.waits_for_runs_of(run.schedule)  # the next run waits for this very repair
+
+
+async def _warn_of_unique_keys(site: Site, retry: PreparedRetry) -> None:
+    """The keys are not freed, because a window promises at most one job within it."""
+    anew = {name for name, at in retry.after.stages.items() if at.state is StageState.CLEARING}
+    holding = await stages_holding_keys(
+        site.client, site.places, retry.pipeline, anew, retry.kv.mod_revision
+    )
+    for stage in sorted(holding):
+        log.warning(
+            "stage %s: spawned jobs of its last run hold unique keys; "
+            "they do not run anew before their windows end",
+            stage,
+        )
+
+
+async def decision(site: Site, what: str, reason: str, by: str) -> str:
+    """Return the record of what a person has decided, and why.
+
+    Raises:
+        Misuse: the reason is empty or too long.
+    """
+    if not isinstance(reason, str) or not 0 < len(reason.strip()) <= ERROR_CHARS_MAX:
+        raise Misuse(
+            f"give a reason of 1 to {ERROR_CHARS_MAX} characters", ErrorCode.INVALID_OPTION
+        )
+    who = by or await user_of(site.client)
+    return f"{what}{f' by {who}' if who else ''}: {reason.strip()}"
