@@ -75,7 +75,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.store": "PipelineStore",
         "coord.workers.schedules.intervals": "IntervalRecord",
         "coord.workers.schedules.runs": "RunRecord",
-        "coord.workers.schedules.calendar": "Calendar",
+        "coord.workers.timetable.calendar": "Calendar",
         "coord.workers.schedules.schedule": (
             "Backfill CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
         ),

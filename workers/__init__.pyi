@@ -132,7 +132,6 @@ from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
 from coord.workers.quotas.store import QuotaStore as QuotaStore
-from coord.workers.schedules.calendar import Calendar as Calendar
 from coord.workers.schedules.intervals import IntervalRecord as IntervalRecord
 from coord.workers.schedules.runs import RunRecord as RunRecord
 from coord.workers.schedules.schedule import Backfill as Backfill
@@ -156,6 +155,7 @@ from coord.workers.testing.kit_flows import NotDeterministic as NotDeterministic
 from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
 from coord.workers.testing.running_worker import working as working
+from coord.workers.timetable.calendar import Calendar as Calendar
 from coord.workers.worker.settings import CrewSettings as CrewSettings
 from coord.workers.worker.settings import PoolSettings as PoolSettings
 from coord.workers.worker.settings import WorkerSettings as WorkerSettings

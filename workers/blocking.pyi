@@ -339,7 +339,19 @@ class PipelineStore:
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
     ) -> None:
-        """Continue a pipeline that has ended, and redo all that follows from what this changes."""
+        """Run the failed jobs of a pipeline again, and whatever has taken their data."""
+    def mark_done(
+        self,
+        pipeline: str,
+        stage: str,
+        reason: str,
+        *,
+        by: str = ...,
+        removed: Collection[str] | None = ...,
+    ) -> None:
+        """Let a stage count as done although it has failed or not run; those after it go on."""
+    def give_up(self, job: JobId | str, reason: str, *, by: str = ...) -> None:
+        """Let a pipeline do without a failed job, which then counts as skipped and is deleted."""
     def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results."""
     def results(self, pipeline: str, stage: str) -> Iterator[object]:

@@ -36,7 +36,7 @@ from coord.workers import (
 )
 from coord.workers.schedules.checks import CATCH_UP_MS_MIN, decode_schedule
 from coord.workers.schedules.schedule import encode
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 
 BY = "celery beat"
 DAY_MS = 86_400_000

@@ -18,7 +18,7 @@ from coord.celery.scheduler import Scheduler
 from coord.testing.local_cluster import wait_for
 from coord.workers import Cron, Every, Once
 from coord.workers.blocking import ScheduleStore
-from coord.workers.schedules.times import next_due
+from coord.workers.timetable.times import next_due
 
 PATIENCE_S = 30
 ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Lord_Howe")

@@ -24,6 +24,8 @@ NOT_STORED = (
     # Shown to people, or returned to programs.
     "console", "views", "pipelines.explanation", "pipelines.job_explanation",
     "pipelines.retry_plan", "gates.evaluation", "jobs.new_job", "jobs.enqueue", "testing",
+    # Parts of records, which are only read.
+    "pipelines.retries", "gates.run_reads",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
 REWRITTEN = (Job, Schedule, ScheduleState, Backfill, Run, GateState)

@@ -17,7 +17,7 @@ from coord.workers.blocking import ScheduleStore
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
-from coord.workers.schedules.times import parse_time
+from coord.workers.timetable.times import parse_time
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.schedules.schedule import Rule
-from coord.workers.schedules.times import dues, iso, parse_time
+from coord.workers.timetable.times import dues, iso, parse_time
 
 TIMES_SHOWN = 3  # of one schedule on one day
 YEARS = range(1971, 9000)

@@ -15,9 +15,9 @@ from coord.workers.pipelines.run import (
     decode_run,
 )
 from coord.workers.pipelines.spec import Stage
+from coord.workers.schedules.manual_runs import timeline_of
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.timeline import Timeline
 
 DUES_CHECKED = 48  # the first of each day, for whether they had a run
 _WORST_FIRST = (
@@ -33,7 +33,7 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
     """
     store, now_unix_ms = console.schedules, console.schedules.timer.now_unix_ms()
     firings = await read_firings(store.client, store.places, schedule.name)
-    timeline = Timeline(schedule.rule, await store.history(schedule.name), firings)
+    timeline = timeline_of(schedule, await store.history(schedule.name), firings)
     last = {
         each.firing.due_unix_ms: each
         for each in firings

@@ -4,6 +4,7 @@ The history outlasts the pipelines, so a backfill of last month finds the runs o
 """
 
 from collections.abc import Sequence
+from typing import TypeVar
 
 import msgspec
 
@@ -14,6 +15,7 @@ from coord.workers.jobs.intervals import Fired, last_runs, read_fired
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.run_info import RunInfo, RunOutcome, due_text, local_time
 
+T = TypeVar("T")
 DAY_MS_MIN = 22 * 3_600_000  # a night is shorter when the clocks go forward
 
 
@@ -107,9 +109,22 @@ def _start(run: Fired) -> int:
     return run.firing.previous_unix_ms or 0
 
 
-async def read_schedule_as(client, places, name, kind):
-    """Read."""
-    kv = only(await client.get(places.schedules + b"spec/" + name.encode()))
-    return kv and (msgspec.json if kv.value[:1] == b"{" else msgspec.msgpack).decode(
-        kv.value, type=kind
-    )
+async def read_schedule_as(
+    client: KeyStore, places: KeyLayout, name: str, kind: type[T]
+) -> T | None:
+    """Return those fields of a schedule that `kind` has; None if it is missing or unreadable."""
+    kv = only(await client.get(_spec_key(places, name)))
+    return None if kv is None else _decoded(kv.value, kind)
+
+
+def _spec_key(places: KeyLayout, name: str) -> bytes:
+    return places.schedules + b"spec/" + name.encode()
+
+
+def _decoded(value: bytes, kind: type[T]) -> T | None:
+    try:
+        if value[:1] == b"{":
+            return msgspec.json.decode(value, type=kind)
+        return msgspec.msgpack.decode(value, type=kind)
+    except UNREADABLE:
+        return None

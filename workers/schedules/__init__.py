@@ -1,7 +1,6 @@
 """Schedules: jobs and pipelines that the steward starts once for each due time.
 
 schedule, checks, keys  a schedule, its validation, and its keys
-times, calendar         the due times of a rule (no I/O)
 gaps, periods, repeats  skips and pauses until a time; edits that would send twice (no I/O)
 requested_runs          runs for a role that may not write to queues
 expiry                  deletes a schedule after its last run
@@ -11,5 +10,5 @@ plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision
 runs, manual_runs       the history of runs; runs on request and backfills
 intervals, owed         a record for each interval; the due times that wait for their turn
-timeline                past due times across edits of the rule, for repairs (no I/O)
+repairs                 how an interval runs again
 """

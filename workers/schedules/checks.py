@@ -25,10 +25,10 @@ from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.start import first_run
-from coord.workers.schedules.calendar import as_stored, check_calendar
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
-from coord.workers.schedules.times import CRON_FIELDS, check_line, find_zone
+from coord.workers.timetable.calendar import as_stored, check_calendar
+from coord.workers.timetable.times import CRON_FIELDS, check_line, find_zone
 
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late

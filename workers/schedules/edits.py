@@ -50,7 +50,7 @@ from coord.workers.schedules.schedule import (
     encode,
 )
 from coord.workers.schedules.stored_form import decode_state, encode_state
-from coord.workers.schedules.times import next_due
+from coord.workers.timetable.times import next_due
 
 Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""

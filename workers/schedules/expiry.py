@@ -8,7 +8,7 @@ from coord.workers.reconcile.kind import record_key
 from coord.workers.schedules.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.runs import read_firings, read_runs
-from coord.workers.schedules.times import next_due
+from coord.workers.timetable.times import next_due
 
 
 def deleting(at: ScheduleKeys, name: str) -> list[TxnOp]:

@@ -50,7 +50,7 @@ from coord.workers.schedules.stored_form import (
     encode_backfill,
     encode_state,
 )
-from coord.workers.schedules.times import interval_start, iso, next_due, previous_due
+from coord.workers.timetable.times import interval_start, iso, next_due, previous_due
 
 SCHEDULES_MAX = 160  # per read; each needs five operations, and a transaction has at most 1024
 

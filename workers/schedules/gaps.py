@@ -10,10 +10,10 @@ from itertools import islice
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse, Refused
-from coord.workers.schedules.calendar import Calendar, Gap
 from coord.workers.schedules.periods import period_of
 from coord.workers.schedules.schedule import Rule, Schedule
-from coord.workers.schedules.times import COUNT_MAX, dues, iso, next_due
+from coord.workers.timetable.calendar import Calendar, Gap
+from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due
 
 PAST_GAPS_KEPT = 20  # so that recent days do not look like holes
 SKIPPED_MAX = 100  # due times that are listed

@@ -43,7 +43,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.store import PipelineStore, stage_names
-from coord.workers.schedules.edits import EditContext, read_history
+from coord.workers.schedules.edits import EditContext, Version, read_history
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     active_job,
@@ -68,8 +68,8 @@ from coord.workers.schedules.schedule import (
     StartedId,
 )
 from coord.workers.schedules.stored_form import encode_backfill
-from coord.workers.schedules.timeline import Timeline
-from coord.workers.schedules.times import (
+from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.times import (
     dues,
     interval_start,
     iso,
@@ -114,7 +114,19 @@ def site_of(desk: EditContext) -> Site:
 
 async def _timeline(desk: EditContext, schedule: Schedule, firings: Sequence[Fired]) -> Timeline:
     history = await read_history(desk.client, desk.places, schedule.name)
-    return Timeline(schedule.rule, history, firings)
+    return timeline_of(schedule, history, firings)
+
+
+def timeline_of(
+    schedule: Schedule, history: Sequence[Version], firings: Sequence[Fired]
+) -> Timeline:
+    """Return the due times that a schedule with these edits and firings has had."""
+    versions = [
+        RuleVersion(it.rule, each.edit.at_unix_ms, it.overlap is Overlap.QUEUE_ALL)
+        for each in history
+        if (it := each.edit.schedule)
+    ]
+    return Timeline(schedule.rule, versions, firings)
 
 
 async def intervals(
@@ -129,9 +141,7 @@ async def intervals(
         kept = [each.firing.due_unix_ms - 1 for each in firings]
         created = history[0].edit.at_unix_ms if history else now
         after = min([complete_since(firings) or created, *kept])
-    starts = Timeline(schedule.rule, history, firings).interval_starts(
-        after, until, BACKFILL_MAX + 1
-    )
+    starts = timeline_of(schedule, history, firings).interval_starts(after, until, BACKFILL_MAX + 1)
     if len(starts) > BACKFILL_MAX:
         raise _invalid(f"more than {BACKFILL_MAX} intervals; ask for a shorter period")
     return await read_intervals(site_of(desk), known, firings, starts)

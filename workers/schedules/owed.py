@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState
-from coord.workers.schedules.times import count_dues, dues, interval_start, next_due
+from coord.workers.timetable.times import count_dues, dues, interval_start, next_due
 
 SPANS_MAX = 32  # each has its rule, which a calendar can make 20 KiB long
 

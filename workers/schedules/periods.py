@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.schedule import Every, Rule
-from coord.workers.schedules.times import dues, find_zone, first_shown
+from coord.workers.timetable.times import dues, find_zone, first_shown
 
 HOUR_MS = 3_600_000
 _DUES_COMPARED = 8

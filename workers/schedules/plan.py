@@ -38,7 +38,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.times import (
+from coord.workers.timetable.times import (
     count_dues,
     dues,
     fire_unix_ms,

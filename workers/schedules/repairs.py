@@ -32,7 +32,7 @@ from coord.workers.schedules.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.owed import owed_by
 from coord.workers.schedules.runs import read_runs
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 
 _NAMED_MAX = 10  # further due times in a refusal
 _WITHOUT_RUN = {

@@ -6,11 +6,11 @@ from itertools import islice
 from attrs import frozen
 
 from coord.workers.jobs.intervals import Interval
-from coord.workers.schedules.calendar import Gap
 from coord.workers.schedules.gaps import gaps_of, skipped_dues, with_gaps
 from coord.workers.schedules.periods import period_of
 from coord.workers.schedules.schedule import Rule
-from coord.workers.schedules.times import dues, iso, next_due
+from coord.workers.timetable.calendar import Gap
+from coord.workers.timetable.times import dues, iso, next_due
 
 RUNS_COMPARED = 100
 

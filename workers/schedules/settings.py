@@ -22,7 +22,6 @@ from coord.workers.codecs.params import stored_params
 from coord.workers.jobs.options import JobOptions
 from coord.workers.jobs.relative_time import relative_text
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.calendar import Calendar
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
 from coord.workers.schedules.schedule import (
     NO_JOB,
@@ -34,7 +33,8 @@ from coord.workers.schedules.schedule import (
     Rule,
     Schedule,
 )
-from coord.workers.schedules.times import iso, parse_time, zone_name
+from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.times import iso, parse_time, zone_name
 
 WHEN = ("cron", "every_ms", "anchor", "at")
 _OF_THE_JOB = ("job", "queue", "priority", "expires_ms")

@@ -64,7 +64,7 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
-from coord.workers.schedules.times import dues, next_due, parse_time
+from coord.workers.timetable.times import dues, next_due, parse_time
 
 LISTED_IN_A_TURN = 200
 

@@ -11,7 +11,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.schedules.owed import first_owed
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
-from coord.workers.schedules.times import interval_start
+from coord.workers.timetable.times import interval_start
 
 
 class _Wrapped(msgspec.Struct, frozen=True):

@@ -20,7 +20,6 @@ from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
-from coord.workers.schedules.times import parse_time
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_calls import Driver
@@ -29,6 +28,7 @@ from coord.workers.testing.kit_flows import FlowInspector
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.testing.kit_reach import CLOSED
 from coord.workers.testing.kit_stores import KitStore
+from coord.workers.timetable.times import parse_time
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker

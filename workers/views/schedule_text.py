@@ -11,12 +11,12 @@ from coord.workers.jobs.encoded import MARK, described, described_args
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.calendar import Calendar, Gap
 from coord.workers.schedules.edits import Version
 from coord.workers.schedules.gaps import gaps_of, with_gaps
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
-from coord.workers.schedules.times import iso, line_in_words, next_due
+from coord.workers.timetable.calendar import Calendar, Gap
+from coord.workers.timetable.times import iso, line_in_words, next_due
 from coord.workers.views.redaction import redacted
 
 NOTE_CHARS = 40

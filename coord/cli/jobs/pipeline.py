@@ -22,7 +22,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
-from coord.workers.schedules.times import find_zone, parse_time
+from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import (
     COLUMNS,
     at_work,

@@ -12,7 +12,7 @@ from coord.workers.errors import UnknownSchedule
 from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 from coord.workers.views.change_text import declared_json, drift_lines, drift_word
 from coord.workers.views.schedule_text import (
     COLUMNS,

@@ -7,7 +7,7 @@ from coord.cli.jobs.schedule_store import signed, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 from coord.workers.views.schedule_text import next_text
 
 

@@ -17,7 +17,7 @@ from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.gaps import copy_of
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import dues, iso
+from coord.workers.timetable.times import dues, iso
 from coord.workers.views.schedule_text import COLUMNS, as_json, line, row, zone_of
 
 SHOWN = 5

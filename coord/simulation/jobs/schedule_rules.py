@@ -18,7 +18,7 @@ from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.owed import owed_dues
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, decode
-from coord.workers.schedules.times import dues
+from coord.workers.timetable.times import dues
 
 
 @define

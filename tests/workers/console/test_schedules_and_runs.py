@@ -9,7 +9,7 @@ import pytest
 from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal
 from coord.workers.gates import Gate, GateStore, QueueSize
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
-from coord.workers.schedules.times import dues
+from coord.workers.timetable.times import dues
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.shop_runs import APP, OFFER, QUEUE, SOON, ZONE, days_ago

@@ -253,7 +253,7 @@ def test_what_was_made_from_an_ignored_failure_is_made_again(kit: Kit) -> None:
 
 
 def test_a_retry_repeats_recorded_steps_only_on_request(kit: Kit) -> None:
-    billing = Stage("bill", (template(bill, customer="ann"),), inputs={"amount": "count"})
+    billing = Stage("bill", (template(bill, who="ann"),), inputs={"minutes": "count"})
     count = replace(REPORT, name="count")
     made = night(kit, making("load", "a", on_failure="continue"), count, billing, fails="a")
     with pytest.raises(
@@ -284,7 +284,7 @@ def test_a_failure_after_a_charge_and_a_clean_up_is_repaired_without_charging(ki
 
 
 def test_a_charge_is_not_repeated_for_what_a_clean_up_has_removed(kit: Kit) -> None:
-    billing = Stage("bill", (template(bill, customer="ann"),), inputs={"amount": "load"})
+    billing = Stage("bill", (template(bill, who="ann"),), inputs={"minutes": "load"})
     stages = making("load", "a"), billing, making("publish", "p", after=("bill",))
     made = night(kit, *stages, replace(TIDY, removes=("load",)), fails="p", fail_fast=False)
     with pytest.raises(Refused, match=r"tidy has removed .* --nothing-removed.* load --again"):

@@ -7,10 +7,10 @@ from itertools import islice, pairwise
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.schedules.calendar import Calendar, as_stored
 from coord.workers.schedules.checks import check_rule
 from coord.workers.schedules.schedule import Cron, Every, Once, rule_of
-from coord.workers.schedules.times import debian_line, dues, iso, parse_time, previous_due
+from coord.workers.timetable.calendar import Calendar, as_stored
+from coord.workers.timetable.times import debian_line, dues, iso, parse_time, previous_due
 from coord.workers.views.schedule_text import rule_words
 
 DAY_MS = 86_400_000
@@ -39,7 +39,7 @@ def test_days_are_those_of_the_zone_and_both_bounds_are_included():
 def test_working_days_are_stored_so_that_stewards_need_no_package(region, start, days, monkeypatch):
     pytest.importorskip("holidays")
     calendar = as_stored(Calendar(holidays=region, working_days=True))
-    monkeypatch.delattr("coord.workers.schedules.calendar._look_up")
+    monkeypatch.delattr("coord.workers.timetable.calendar._look_up")
     assert [each[:5] for each in _times(Cron("0 9 * * *", "UTC", calendar), start, 4)] == days
 
 

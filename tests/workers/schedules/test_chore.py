@@ -22,7 +22,7 @@ from coord.workers.schedules.schedule import (
     Overlap,
     Schedule,
 )
-from coord.workers.schedules.times import parse_time
+from coord.workers.timetable.times import parse_time
 
 
 @in_world

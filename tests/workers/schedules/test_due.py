@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from coord.errors import Misuse
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
-from coord.workers.schedules.times import (
+from coord.workers.timetable.times import (
     COUNT_MAX,
     check_line,
     count_dues,

@@ -22,7 +22,7 @@ from coord.workers.errors import DuplicateJob, NothingToUndo, UnknownSchedule
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.schedules.owed import owed_dues
 from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
-from coord.workers.schedules.times import dues, parse_time
+from coord.workers.timetable.times import dues, parse_time
 
 RULES: tuple[Rule, ...] = (
     Every(7_000), Every(20_000), Every(60_000, 3_000), Cron("* * * * *"), Cron("*/2 * * * *"),

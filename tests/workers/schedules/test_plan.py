@@ -27,7 +27,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.times import dues
+from coord.workers.timetable.times import dues
 
 SECONDLY = Schedule("s", Job("f"), Every(1_000), overlap=Overlap.ALLOW, catch_up_ms=10_000)
 STANDING = JobId("q", "5" + "0" * 20)

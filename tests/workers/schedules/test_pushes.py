@@ -11,13 +11,13 @@ from coord.workers import App, Kit
 from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.job import DAY_MS, Job
-from coord.workers.schedules.calendar import Calendar
 from coord.workers.schedules.gaps import PAST_GAPS_KEPT, gaps_of
 from coord.workers.schedules.repeats import repeat_of
 from coord.workers.schedules.schedule import Cause, Cron, Once, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import next_due, parse_time
 from coord.workers.testing.hand_timer import HandTimer
+from coord.workers.timetable.calendar import Calendar
+from coord.workers.timetable.times import next_due, parse_time
 
 HOUR_MS = 3_600_000
 NOON = Schedule("s", Job("f"), Cron("0 12 * * *"), overlap=Overlap.ALLOW)  # it is 22 Nov, 10:00:30

@@ -20,8 +20,8 @@ from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.functions import KnownFunctions, Parameters
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.schedules.calendar import Gap
 from coord.workers.schedules.schedule import Cause, Deadline, MissedDeadline, ScheduleState
+from coord.workers.timetable.calendar import Gap
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "runs-1.json"
 DEADLINE = Deadline("s", "finish_by", 9, 5, 1)

@@ -26,7 +26,7 @@ from coord.workers import (
     listed,
 )
 from coord.workers.jobs.relative_time import resolve_relative
-from coord.workers.schedules.times import parse_time
+from coord.workers.timetable.times import parse_time
 from tests.workers.schedules.nightly import Nightly
 
 BERLIN = "Europe/Berlin"

@@ -34,8 +34,8 @@ from coord.workers.schedules.schedule import (
     schedule_for,
 )
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import iso
 from coord.workers.testing.hand_timer import HandTimer
+from coord.workers.timetable.times import iso
 
 REPORT = Schedule("report", Job("send", {"to": "ann"}), Cron("0 7 * * MON-FRI", "Europe/Berlin"))
 

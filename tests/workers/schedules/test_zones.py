@@ -3,7 +3,7 @@
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.schedules.times import find_zone, first_set, iso, offset_at, parse_time
+from coord.workers.timetable.times import find_zone, first_set, iso, offset_at, parse_time
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 from coord.workers.views.job_text import when
 
 

@@ -28,7 +28,7 @@ from coord.workers.jobs.receipts import created_id
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.schedules.times import find_zone, parse_time
+from coord.workers.timetable.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import explanation_json, run_json
 from coord.workers.views.redaction import redacted_pipeline
 

@@ -53,7 +53,7 @@ from coord.workers.schedules.settings import (
     with_settings,
 )
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
-from coord.workers.schedules.times import dues, iso
+from coord.workers.timetable.times import dues, iso
 from coord.workers.views.change_text import declared_json
 from coord.workers.views.redaction import redacted, restored
 from coord.workers.views.run_text import record_json

@@ -22,7 +22,7 @@ from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 
 _EVERY_MS = 600
 _LOAD_MS = 300

@@ -13,7 +13,7 @@ from coord.workers.errors import NoBackfill, StillFilling, UnknownSchedule
 from coord.workers.pipelines.keys import is_pipeline_id
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import iso
+from coord.workers.timetable.times import iso
 
 SCHEDULE = "regular"
 

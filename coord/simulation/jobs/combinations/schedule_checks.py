@@ -31,7 +31,7 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.schedules.stored_form import decode_backfill
-from coord.workers.schedules.times import dues
+from coord.workers.timetable.times import dues
 
 _KEYS = ScheduleKeys(PLACES)
 

@@ -23,9 +23,9 @@ from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import parse_time
 from coord.workers.steward.chore import Tenure
 from coord.workers.testing.hand_timer import HandTimer
+from coord.workers.timetable.times import parse_time
 
 PLACES = KeyLayout()
 START_UNIX_MS = parse_time("2026-11-22T10:00:30")

@@ -6,18 +6,28 @@ would ever have run or failed. Pure functions.
 
 from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
+from typing import NamedTuple
 
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.intervals import Fired
-from coord.workers.schedules.edits import Version
-from coord.workers.schedules.schedule import Overlap, Rule
-from coord.workers.schedules.times import dues, interval_start, previous_due
+from coord.workers.timetable.rules import Rule
+from coord.workers.timetable.times import dues, interval_start, previous_due
+
+
+class RuleVersion(NamedTuple):
+    """The rule of a schedule from one edit on, and whether it then gave up no due time."""
+
+    rule: Rule
+    at_unix_ms: int
+    owes_all: bool
 
 
 class Timeline:
     """The due times of each rule while it applied, and those of all recorded runs."""
 
-    def __init__(self, rule: Rule, history: Sequence[Version], firings: Sequence[Fired]) -> None:
+    def __init__(
+        self, rule: Rule, history: Sequence[RuleVersion], firings: Sequence[Fired]
+    ) -> None:
         """Take the current rule of a schedule, and its edits and firings, both oldest first."""
         self._rules = [*_former_rules(history, firings), (rule, UNIX_MS_MAX)]
         self._recorded = {
@@ -32,6 +42,16 @@ class Timeline:
         within = sorted(due for due in starts if after_unix_ms < due <= until_unix_ms)
         return {due: starts[due] for due in within[:limit]}
 
+    def last_until(self, until_unix_ms: int) -> int | None:
+        """Return the last due time up to a time; None if there is none."""
+        found, since = [due for due in self._recorded if due <= until_unix_ms], -1
+        for rule, replaced in self._rules:
+            due = previous_due(rule, min(until_unix_ms, replaced) + 1)
+            if due is not None and due > since:
+                found.append(due)
+            since = max(since, replaced)
+        return max(found, default=None)
+
     def _by_rules(self, after_unix_ms: int, until_unix_ms: int) -> Iterator[tuple[int, int]]:
         previous, since = None, -1
         for rule, replaced in self._rules:
@@ -44,15 +64,15 @@ class Timeline:
             since = max(since, replaced)
 
 
-def _former_rules(history: Sequence[Version], firings: Sequence[Fired]) -> list[tuple[Rule, int]]:
+def _former_rules(
+    history: Sequence[RuleVersion], firings: Sequence[Fired]
+) -> list[tuple[Rule, int]]:
     """Return the replaced rules that have run or owed anything, each with the time of that edit."""
     first_unix_ms = UNIX_MS_MAX
     if firings:
         first_unix_ms = firings[0].firing.fired_unix_ms if firings[0].number == 1 else 0
-    edits = (each.edit for each in history)
-    versions = [(edit.schedule, edit.at_unix_ms) for edit in edits if edit.schedule is not None]
     return [
-        (old.rule, at)
-        for (old, _), (new, at) in pairwise(versions)
-        if old.rule != new.rule and (at >= first_unix_ms or old.overlap is Overlap.QUEUE_ALL)
+        (old.rule, new.at_unix_ms)
+        for old, new in pairwise(history)
+        if old.rule != new.rule and (new.at_unix_ms >= first_unix_ms or old.owes_all)
     ]

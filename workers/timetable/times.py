@@ -19,12 +19,13 @@ from functools import lru_cache
 from hashlib import blake2b
 from importlib.resources import files
 from itertools import islice
+from typing import Protocol
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
 from coord.errors import ErrorCode, error_from
-from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
+from coord.workers.timetable.rules import Cron, Every, Once, Rule
 
 LINE_CHARS_MAX = 200
 COUNT_MAX = 100  # due times of a cron line are counted one by one, up to this number
@@ -180,7 +181,23 @@ def count_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
     return sum(1 for _ in islice(dues(rule, after_unix_ms, until_unix_ms), COUNT_MAX))
 
 
-def fire_unix_ms(schedule: Schedule, due_unix_ms: int) -> int:
+class Jittered(Protocol):
+    """What the jitter of a schedule depends on."""
+
+    @property
+    def name(self) -> str:
+        """Its name."""
+
+    @property
+    def rule(self) -> Rule:
+        """Its rule."""
+
+    @property
+    def jitter_ms(self) -> int:
+        """Its largest delay."""
+
+
+def fire_unix_ms(schedule: Jittered, due_unix_ms: int) -> int:
     """Return when a due time fires, with its jitter.
 
     The result is always the same for one due time, and before the next due time.

@@ -1,0 +1,8 @@
+"""When a schedule is due: its rules, and the times that follow from them. No I/O and no clock.
+
+Schedules fire by these, and pipelines find out with them which runs they wait for.
+
+rules, calendar   what a rule is
+times             its due times
+timeline          those of a schedule whose rule was edited
+"""
