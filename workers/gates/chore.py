@@ -8,11 +8,11 @@ last state, and the term of the steward.
 import asyncio
 
 import msgspec
-import structlog
 from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.client.tasks import first_of
+from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.mirror import Mirror
@@ -46,7 +46,7 @@ RECOUNT_JOBS_PER_S = 2_000  # while a batch is under way; counting the next one 
 _REST = "the rest of a call of enqueue_many that has waited for room"
 _BATCH_NEWS = "/"  # in place of the name of a gate
 
-log = structlog.get_logger("gates")
+log = LazyLog("gates")
 
 
 class GateChore:

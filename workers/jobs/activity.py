@@ -15,10 +15,10 @@ from enum import Enum
 from typing import Any, Literal, TypeVar, cast
 
 import msgspec
-import structlog
 
 from coord.client import ops
 from coord.errors import CoordError
+from coord.process.lazy_log import LazyLog
 from coord.process.user import this_person
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.decoding import UNREADABLE
@@ -40,7 +40,7 @@ _DETAILS = (
 Source = Literal["console", "command", "program"]
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-log = structlog.get_logger("activity")
+log = LazyLog("activity")
 
 
 class Activity(msgspec.Struct, kw_only=True):

@@ -13,12 +13,12 @@ import hashlib
 from collections.abc import Awaitable, Callable
 
 import msgspec
-import structlog
 from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
+from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
@@ -57,7 +57,7 @@ Seal = Callable[[bytes], Awaitable[bytes]]
 """Applies the codecs of an application to msgpack."""
 
 
-log = structlog.get_logger("workers")
+log = LazyLog("workers")
 
 
 @frozen

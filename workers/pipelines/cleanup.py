@@ -7,9 +7,8 @@ schedules the deletion is deleted last, so that a new steward continues where th
 
 from collections.abc import Sequence
 
-import structlog
-
 from coord.client import ops
+from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
@@ -36,7 +35,7 @@ PAGE_ENTRIES = 64
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds
 SLICE_JOBS = 500  # of a stage that is cleared; each needs an operation
 
-log = structlog.get_logger("pipelines")
+log = LazyLog("pipelines")
 
 
 async def forget_for_ever(term: Tenure, timer: Timer) -> None:

@@ -9,12 +9,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 
 import msgspec
-import structlog
 from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
+from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -54,7 +54,7 @@ from coord.workers.timetable.times import interval_start, iso, next_due, previou
 
 SCHEDULES_MAX = 160  # per read; each needs five operations, and a transaction has at most 1024
 
-log = structlog.get_logger("schedules")
+log = LazyLog("schedules")
 
 
 # --- reading --------------------------------------------------------------------------------------

@@ -10,10 +10,10 @@ import asyncio
 import secrets
 
 import msgspec
-import structlog
 
 from coord.client import ops
 from coord.errors import MaybeDone, Misuse, NotDone, Refused, Unavailable
+from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.recipes.errors import NotLeader
 from coord.recipes.mirror import Mirror
@@ -40,7 +40,7 @@ ANSWER_S = 10.0
 KEPT_MS = 30_000  # then the request of a program that has crashed is gone
 _MARK = b"request."
 
-log = structlog.get_logger("schedules")
+log = LazyLog("schedules")
 
 
 class RunRequest(msgspec.Struct, frozen=True):
