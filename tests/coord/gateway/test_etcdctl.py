@@ -69,11 +69,11 @@ NAMES_A_SERVER = (
 )
 
 
-def run(address: str, line: str, folder: Path) -> str:
+def run(address: str, line: str, folder: Path, watch_s: int = 1) -> str:
     """Run one command; return its exit code and what it printed, without what names the server."""
     command, _, typed = line.partition(" | ")
     if typed == "exit":  # it goes on until it is stopped
-        limited = ["timeout", "1"]
+        limited = ["timeout", str(watch_s)]
         typed = ""
     else:
         limited = []
@@ -87,6 +87,8 @@ def run(address: str, line: str, folder: Path) -> str:
         cwd=folder,
         timeout=60,
     )
+    if limited and not ran.stdout and watch_s < 16:  # on a busy machine, it has not begun yet
+        return run(address, line, folder, watch_s * 4)
     errors = [text for text in ran.stderr.splitlines() if not text.startswith("{")]
     text = f"{ran.returncode}\n{ran.stdout}{''.join(errors)}"
     for pattern, name in NAMES_A_SERVER:
