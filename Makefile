@@ -5,12 +5,20 @@ BIN := $(VENV)/bin
 DEMO_VENV := build/demo-venv
 SEEDS ?= 1000
 SECONDS ?= 60
-# Number of test processes; most tests spend their time waiting for processes they start.
-TESTERS ?= 3
+# Number of test processes. Long tests mostly wait for what they have started; quick ones compute.
+TESTERS ?= 5
+test coverage: TESTERS = logical --maxprocesses 8
 PARALLEL = -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
-PYTEST = $(BIN)/python -m pytest $(PARALLEL)
-FULL_PYTEST = PYTHONDONTWRITEBYTECODE= $(FULL_VENV)/bin/python -m pytest $(PARALLEL) --no-skips
-TESTS = -m "not long"
+# With AT, tests run on a clock that begins at that time.
+AT =
+CLOCK = $(if $(AT),.ci/at-time '$(AT)' )
+PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL)
+FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) --no-skips
+TESTS =
+test coverage: TESTS = --quick
+# Tests start thousands of processes. Where this is set, as in most containers, each would compile
+# its imports anew, which takes longer than all else that it does.
+unexport PYTHONDONTWRITEBYTECODE
 # All extras, and all that tests compare with. `make test` and `make check` must pass without them.
 FULL_VENV := build/full-venv
 FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
@@ -36,7 +44,8 @@ $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@touch $@
 
 $(FULL_VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
-	@VENV=$(FULL_VENV) PYTHON="$(PYTHON)" WITH_UV=1 .ci/set-up
+	@VENV=$(FULL_VENV) PYTHON="$(PYTHON)" .ci/set-up
+	$(FULL_VENV)/bin/python -m pip install --quiet --disable-pip-version-check uv
 	$(FULL_VENV)/bin/uv pip install --quiet --python $(FULL_VENV) --compile-bytecode \
 	    --requirements pyproject.toml --all-extras $(addprefix --group=,$(FULL_GROUPS))
 	@touch $@
@@ -44,16 +53,13 @@ $(FULL_VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 full-environment: $(FULL_VENV)/.stamp
 	@.ci/programs
 	@$(MAKE) --no-print-directory $(TYPESCRIPT)/node_modules/.stamp
-	@$(FULL_VENV)/bin/python -m compileall -q coord transport recipes workers
 
 $(DEMO_VENV)/.stamp: requirements-dev.lock .ci/demo-packages .ci/set-up
 	@VENV=$(DEMO_VENV) PYTHON="$(PYTHON)" .ci/set-up demo
 	@touch $@
 
-# Tests start thousands of processes. Where PYTHONDONTWRITEBYTECODE is set, as in most containers,
-# each would compile coord anew, which takes longer than all else that it does.
 bytecode: $(VENV)/.stamp
-	@$(BIN)/python -m compileall -q coord transport recipes workers
+	@$(BIN)/python -m compileall -q -j 0 coord transport recipes workers
 
 $(NODE_BIN)/.stamp: .ci/console/package-lock.json
 	@command -v npm >/dev/null || { echo "checking the console's scripts needs Node.js with npm" >&2; exit 1; }
@@ -79,20 +85,23 @@ build/mermaid/node_modules:
 
 ##@ Every day
 
-# Its processes compile the modules that they import, and must be allowed to keep the result.
 demo: $(DEMO_VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
-	PYTHONDONTWRITEBYTECODE= $(DEMO_VENV)/bin/python -m coord.cli demo index $(OPTIONS)
+	$(DEMO_VENV)/bin/python -m coord.cli demo index $(OPTIONS)
 
 test: bytecode ## run the quick tests; test-all runs all
 	$(PYTEST) $(TESTS)
 
-check: bytecode check-console ## run linters, type checks, import contracts and house rules
+check: bytecode lint types ## run linters, type checks, import contracts and house rules
+	$(BIN)/python -m pytest -q tests/house
+
+lint: $(VENV)/.stamp check-console
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
+	$(BIN)/lint-imports --no-cache
+
+types: $(VENV)/.stamp
 	$(BIN)/mypy $(PATHS)
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin coord
-	$(BIN)/lint-imports --no-cache
-	$(BIN)/python -m pytest -q tests/house
 
 format: $(VENV)/.stamp ## format the code and fix what ruff can fix
 	$(BIN)/ruff check --fix
@@ -125,9 +134,8 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 
 ##@ More tests
 
-test-all: full-environment ## run both tiers of tests, and fail on a skip; installs servers and a browser
-	$(FULL_PYTEST) --timeout 300 -m long; status=$$?; \
-	    $(MAKE) --no-print-directory test PYTEST="$(FULL_PYTEST)" && exit $$status
+test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
+	$(FULL_PYTEST) --timeout 300 --durations 30 $(TESTS)
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
 	$(INSTALL) --group coverage

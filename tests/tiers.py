@@ -1,61 +1,119 @@
-"""The two tiers of tests, and the rule that a complete run skips nothing.
+"""Which tests are quick, the order of files, and the rule that a complete run skips nothing.
 
-A test is long if it is marked so or lies in one of LONG_FOLDERS. `make test` runs all others, and
-`make test-all` runs both tiers with --no-skips.
+With --quick, each test function has a budget of processor time, and runs as many of its cases as
+fit. One that a guarantee names has a much larger budget. What a function costs is in costs.json
+(see `costs.py`). One that is not listed there counts as free, so a new test is quick unless its
+markers say otherwise: `long` and `foreign` have no budget, and `integration` only for a guarantee.
 """
 
+import re
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
+from tests.costs import Recorder, function_of, read_costs
+
 HERE = Path(__file__).parent
-# Their tests start clusters, workers or browsers, or simulate them. `make check` runs `house`.
-LONG_FOLDERS = [
-    HERE / name
-    for name in (
-        "benchmarks",
-        "celery",
-        "coord/gateway",
-        "coord/simulation",
-        "coord/testing",
-        "docs",
-        "examples",
-        "house",
-        "integration",
-        "platforms",
-        "web",
-        "workers/console",
-        "workers/testing",
-        "workers/worker",
-    )
-]
+BUDGET_S = 0.2
+GUARANTEE_BUDGET_S = 3.0
+COSTLY_FILE_S = 15.0
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
 CANNOT = "this machine "
 
+_GUARANTEE = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./(tests/[\w/]+\.py)\)")
+_MARKED_FILE = re.compile(rb"^pytestmark = .*(mark\.(long|foreign|integration)|IN_BROWSER)", re.M)
 
-def _is_in_long_folder(path):
-    return any(map(path.is_relative_to, LONG_FOLDERS))
+
+class Tiers:
+    """Selects the quick tests, or else orders the files for several processes."""
+
+    def __init__(self, costs, guarantees):
+        self.costs = costs
+        self.guarantees = guarantees
+        self._guarantee_files = {HERE.parent / file for file, _ in guarantees}
+
+    def budget_s(self, item):
+        markers = {each.name for each in item.iter_markers()}
+        if markers & {"long", "foreign"}:
+            return 0
+        if function_of(item.nodeid) in self.guarantees:
+            return GUARANTEE_BUDGET_S
+        return 0 if "integration" in markers else BUDGET_S
+
+    def quick(self, items):
+        """Return the tests that fit their budgets, the same in whatever order they come."""
+        functions = defaultdict(list)
+        for item in sorted(items, key=lambda each: each.nodeid):
+            functions[function_of(item.nodeid)].append(item)
+        chosen = set()
+        for (file, name), cases in functions.items():
+            case_s = self.costs.get(file, {}).get(name, 0) / len(cases)
+            fit = [each for each in cases if self.budget_s(each) > case_s]
+            count = min(len(fit), int(self.budget_s(fit[0]) / case_s)) if fit and case_s else None
+            chosen.update([fit[i * len(fit) // count] for i in range(count)] if count else fit)
+        return chosen
+
+    def costly_first(self, items):
+        """A costly file that began last would keep one process busy and leave the others idle."""
+        file_s = {file: sum(functions.values()) for file, functions in self.costs.items()}
+        for item in items:
+            if item.get_closest_marker("long"):
+                file = function_of(item.nodeid)[0]
+                file_s[file] = max(file_s.get(file, 0), COSTLY_FILE_S)
+        place = {file: -seconds for file, seconds in file_s.items() if seconds >= COSTLY_FILE_S}
+        return sorted(items, key=lambda each: place.get(function_of(each.nodeid)[0], 0))
+
+    def pytest_ignore_collect(self, collection_path, config):
+        """Only saves the quick tier the time of importing files of which it runs nothing."""
+        is_test = collection_path.match("test_*.py")
+        if config.option.quick and is_test and collection_path not in self._guarantee_files:
+            return bool(_MARKED_FILE.search(collection_path.read_bytes())) or None
+        return None
+
+    @pytest.hookimpl(tryfirst=True)  # before -k and -m take cases away
+    def pytest_collection_modifyitems(self, config, items):
+        if config.option.quick:
+            chosen = self.quick(items)
+            config.hook.pytest_deselected(items=[each for each in items if each not in chosen])
+            items[:] = [each for each in items if each in chosen]
+        elif hasattr(config, "workerinput"):
+            items[:] = self.costly_first(items)
 
 
 def pytest_addoption(parser):
+    parser.addoption("--quick", action="store_true", help="run only the tests of `make test`")
+    parser.addoption(
+        "--record-costs", action="store_true", help="update tests/costs.json for the files that run"
+    )
     parser.addoption(
         "--no-skips", action="store_true", help="fail a test whose package or program is missing"
     )
 
 
-def pytest_ignore_collect(collection_path, config):
-    """Only saves the quick tier the time of importing them."""
-    return (config.option.markexpr == "not long" and _is_in_long_folder(collection_path)) or None
-
-
-def pytest_itemcollected(item):
-    if _is_in_long_folder(item.path):
-        item.add_marker(pytest.mark.long)
+def pytest_configure(config):
+    page = (HERE.parent / "docs/reference/guarantees.md").read_text()
+    guarantees = {(file, name) for name, file in _GUARANTEE.findall(page)}
+    config.pluginmanager.register(Tiers(read_costs(), guarantees))
+    if config.option.record_costs:
+        config.pluginmanager.register(Recorder(config))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
-    return _refusing_skips((yield), collector.config)
+    report = _refusing_skips((yield), collector.config)
+    if isinstance(collector, pytest.Directory) and collector.config.option.quick:
+        _begin_elsewhere(report.result, collector.config)
+    return report
+
+
+def _begin_elsewhere(entries, config):
+    """Let each process compile its share of a new checkout's files, not all the same ones."""
+    # The shuffle gives all processes the same order again.
+    if hasattr(config, "workerinput") and config.getoption("randomly_reorganize", False):
+        number = int(config.workerinput["workerid"].removeprefix("gw"))
+        first = len(entries) * number // config.workerinput["workercount"]
+        entries[:] = entries[first:] + entries[:first]
 
 
 @pytest.hookimpl(wrapper=True)

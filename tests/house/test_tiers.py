@@ -1,18 +1,83 @@
 """Every test belongs to a tier, and a complete run cannot skip one in silence."""
 
 import ast
+import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.tiers import HERE, LONG_FOLDERS
+from tests.tiers import BUDGET_S, COSTLY_FILE_S, HERE
+
+SAMPLE = """
+import time
+import pytest
+
+def test_unlisted(): ...
+def test_costly(): ...
+@pytest.mark.parametrize("seed", range(8))
+def test_seeds(seed): ...
+@pytest.mark.long
+def test_long(): ...
+@pytest.mark.foreign
+def test_foreign(): ...
+@pytest.mark.integration
+def test_processes(): ...
+@pytest.mark.integration
+def test_promise():
+    until = time.process_time() + 0.3
+    while time.process_time() < until: ...
+"""
 
 
-def run_pytest(*arguments):
+def run_pytest(*arguments, root=HERE.parent):
     command = [sys.executable, "-m", "pytest", "-q", *map(str, arguments)]
-    return subprocess.run(command, cwd=HERE.parent, capture_output=True, text=True, timeout=280)
+    return subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=280)
+
+
+@pytest.fixture
+def project(tmp_path):
+    """A project with these plugins, a few tests, their costs and one guarantee."""
+    for name in ("pyproject.toml", "tests/tiers.py", "tests/costs.py"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(HERE.parent / name, tmp_path / name)
+    (tmp_path / "docs/reference").mkdir(parents=True)
+    (tmp_path / "docs/reference/guarantees.md").write_text(
+        "[`test_promise`](../../tests/test_it.py)"
+    )
+    (tmp_path / "tests/test_it.py").write_text(SAMPLE)
+    (tmp_path / "tests/test_slow.py").write_text("def test_slow(): ...")
+    costs = {
+        "tests/test_it.py": {"test_costly": 1, "test_seeds": BUDGET_S * 3.9, "test_promise": 1},
+        "tests/test_slow.py": {"test_slow": COSTLY_FILE_S},
+        "tests/test_deleted.py": {"test_deleted": 1},
+    }
+    (tmp_path / "tests/costs.json").write_text(json.dumps(costs))
+    return tmp_path
+
+
+def passed(project, *arguments):
+    ran = run_pytest("-rp", *arguments, root=project)
+    assert ran.returncode == 0, ran.stdout
+    return [line.partition("::")[2] for line in ran.stdout.splitlines() if line[:6] == "PASSED"]
+
+
+@pytest.mark.integration
+def test_the_quick_tier_runs_what_fits_its_budget(project):
+    assert sorted(passed(project, "--quick", "-n2")) == [
+        "test_promise", "test_seeds[0]", "test_seeds[4]", "test_unlisted",
+    ]  # fmt: skip
+
+
+@pytest.mark.integration
+def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
+    (project / "tests/test_cheap.py").write_text("def test_cheap(): ...")
+    ran = passed(project, "--record-costs", "-n1", "-p", "no:randomly")
+    assert (len(ran), ran[-1]) == (16, "test_cheap")
+    costs = json.loads((project / "tests/costs.json").read_text())
+    assert costs == {"tests/test_it.py": {"test_promise": pytest.approx(0.4, abs=0.15)}}
 
 
 def defined_in(path: Path):
@@ -22,12 +87,19 @@ def defined_in(path: Path):
     return [each.name for each in body if isinstance(each, functions) and each.name[:5] == "test_"]
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_complete_run_collects_every_test():
+def test_a_complete_run_collects_every_test(request):
     pytest.importorskip("wagtail", reason="needs the environment of `make test-all`")
-    listed = run_pytest("--collect-only", "--no-skips")
-    assert listed.returncode == 0, listed.stdout[-3000:]
-    collected = {line.partition("[")[0] for line in listed.stdout.splitlines()}
+    option = request.config.option
+    is_narrowed = option.file_or_dir or option.keyword or option.markexpr or option.lf
+    if option.no_skips and not is_narrowed:
+        names = [each.nodeid for each in request.session.items]
+    else:
+        listed = run_pytest("--collect-only", "--no-skips")
+        assert listed.returncode == 0, listed.stdout[-3000:]
+        names = listed.stdout.splitlines()
+    collected = {name.partition("[")[0] for name in names}
     written = [
         f"{path.relative_to(HERE.parent)}::{name}"
         for path in HERE.rglob("*.py")
@@ -46,10 +118,6 @@ def test_only_a_failed_test_keeps_its_folder(tmp_path):
     )
     run_pytest("-c", "pyproject.toml", "--basetemp", tmp_path / "folders", file)
     assert {each.name for each in tmp_path.glob("folders/*/*")} == {"failed"}
-
-
-def test_the_long_folders_exist():
-    assert [folder for folder in LONG_FOLDERS if not folder.is_dir()] == []
 
 
 @pytest.mark.parametrize(
