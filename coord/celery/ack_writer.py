@@ -6,11 +6,12 @@ from collections.abc import Callable
 from itertools import islice
 
 from coord.client.client import Client
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import is_closed, until_answered
 from coord.client.session import Session
-from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
+from coord.errors import CoordError
 from coord.protocol.requests import TxnOp
 
-RETRY_S = 0.2
 BATCH_MAX = 512
 GATHER_S = 0.02
 """How long acknowledgements are collected. Written at once, they would delay the next result."""
@@ -59,22 +60,20 @@ class AckWriter:
     async def _write_all(self) -> None:
         try:
             while self._pending and not self._session.lost.is_set():
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._urgent.wait(), GATHER_S)
-                self._urgent.clear()
-                batch = dict(islice(self._pending.items(), BATCH_MAX))
-                try:
-                    if batch:
-                        await self._client.txn(success=batch.values())
-                except (Unavailable, MaybeDone) as error:
-                    if error.code is ErrorCode.STOPPING:
-                        return
-                    await asyncio.sleep(RETRY_S)
-                    continue
-                for key, operation in batch.items():
-                    if self._pending.get(key) is operation:
-                        del self._pending[key]
+                await until_answered(self._write_some)
         except CoordError as error:
-            self._fail(error)
+            if not is_closed(error):
+                self._fail(error)
         finally:
             self._writing = None
+
+    async def _write_some(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._urgent.wait(), GATHER_S)
+        self._urgent.clear()
+        batch = dict(islice(self._pending.items(), BATCH_MAX))
+        if batch and not self._session.lost.is_set():
+            await self._client.txn(success=batch.values())
+            for key, operation in batch.items():
+                if self._pending.get(key) is operation:
+                    del self._pending[key]

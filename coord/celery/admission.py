@@ -7,9 +7,10 @@ from collections.abc import Awaitable, Callable
 from coord.celery.keys import Keys
 from coord.client import ops
 from coord.client.client import Client
-from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
+from coord.client.retrying import keep_running
+from coord.errors import ErrorCode, Refused
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.waits import RETRY_S, pause_before_retry, until_gone
+from coord.recipes.parts.waits import until_gone
 
 Told = Callable[[bool], Awaitable[None]]
 
@@ -33,15 +34,11 @@ class Admission:
         Args:
             told: awaited with True after each registration, and with False when a hold prevents it.
         """
-        while True:
-            try:
-                await self._register(told)
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
-            except Refused as error:
-                if error.code is not ErrorCode.LEASE_NOT_FOUND:
-                    raise
-                return  # whoever opened the session reports this
+        try:
+            await keep_running(lambda: self._register(told))
+        except Refused as error:  # whoever opened the session reports the end of its lease
+            if error.code is not ErrorCode.LEASE_NOT_FOUND:
+                raise
 
     async def _register(self, told: Told | None) -> None:
         """Return when the registration, or the hold that prevents it, is deleted."""

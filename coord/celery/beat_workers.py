@@ -11,9 +11,9 @@ from contextlib import suppress
 from coord.celery.admission import Admission
 from coord.celery.keys import Keys
 from coord.client.client import Client
-from coord.errors import MaybeDone, Unavailable
+from coord.client.retrying import keep_running
 from coord.recipes.errors import SessionLost
-from coord.recipes.parts.waits import RETRY_S, pause_before_retry, while_kept
+from coord.recipes.parts.waits import while_kept
 from coord.workers import Worker
 from coord.workers.worker.shutdown import Urgency
 
@@ -81,15 +81,14 @@ class BeatWorkers:
 
     async def _follow_holds(self) -> None:
         """Register again after each lost session; the workers go on unless a hold is found."""
-        while True:
-            try:
-                async with self._client.session(ttl_ms=TTL_MS, patient=True) as session:
-                    name = f"{session.lease:016x}".encode()
-                    admission = Admission(self._client, self._keys, name, session.lease)
-                    with suppress(SessionLost):
-                        await while_kept(session, admission.run(self._obey))
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
+        await keep_running(self._follow_in_session)
+
+    async def _follow_in_session(self) -> None:
+        async with self._client.session(ttl_ms=TTL_MS, patient=True) as session:
+            name = f"{session.lease:016x}".encode()
+            admission = Admission(self._client, self._keys, name, session.lease)
+            with suppress(SessionLost):
+                await while_kept(session, admission.run(self._obey))
 
     async def _obey(self, is_granted: bool) -> None:
         if not is_granted and self.is_sending:

@@ -17,14 +17,13 @@ from functools import partial
 from typing import Any, TypeVar
 
 from coord.client.client import Client
-from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.client.retrying import RETRY_S, until_answered
+from coord.errors import CoordError, ErrorCode, Misuse
 from coord.protocol.limits import WRITER_TTL_MS
-from coord.recipes.parts.waits import pause_before_retry
 
 OPTION = "outage_seconds"
 RECORDING_S = 60.0
 """For states that are stored outside of a task, as by a worker's main process, which must go on."""
-RETRY_S = 0.2
 WARN_S = 10.0
 _CLIENT_S = 10.0  # the timeout of a request
 _TRY_MS_MAX = WRITER_TTL_MS / 2  # the cluster remembers its answers for longer
@@ -104,12 +103,14 @@ class PatientClient:
 
 
 async def _outlast(request: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
-    while (left_ms := (_until_s.get() - time.monotonic()) * 1000) > 0:
-        try:
-            return await request(*args, **options | {"timeout_ms": min(left_ms, _TRY_MS_MAX)})
-        except (Unavailable, MaybeDone) as error:
-            if time.monotonic() + RETRY_S >= _until_s.get():
-                raise
-            log.warning("a task still waits for the cluster: %s", error)
-            await pause_before_retry(error, RETRY_S)
-    return await request(*args, **options)
+    def attempt() -> Awaitable[R]:
+        left_ms = (_until_s.get() - time.monotonic()) * 1000
+        limit = {"timeout_ms": min(left_ms, _TRY_MS_MAX)} if left_ms > 0 else {}
+        return request(*args, **options | limit)
+
+    def warn_or_give_up(error: CoordError) -> None:
+        if time.monotonic() + RETRY_S >= _until_s.get():
+            raise error
+        log.warning("a task still waits for the cluster: %s", error)
+
+    return await until_answered(attempt, warn_or_give_up)

@@ -6,17 +6,19 @@ Up to 100 results are watched one by one. For more, one watch of all results cos
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from coord.celery.result_store import ResultStore
 from coord.client.client import Client
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import keep_running
 from coord.client.tasks import first_of
-from coord.errors import CoordError, ErrorCode
+from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch
 from coord.recipes.parts.paging import read_keys
 
 SINGLE_MAX = 100
-RETRY_S = 0.2
 
 log = logging.getLogger("coord.celery")
 
@@ -71,15 +73,15 @@ class ResultWatches:
             self._watching = None
 
     async def _retry(self, watch: Callable[[], Awaitable[None]]) -> None:
-        while True:
-            try:
-                with UntilCompacted():
-                    await watch()
-            except CoordError as error:
-                if error.code is ErrorCode.STOPPING:
-                    return
-                log.warning("results cannot be watched; trying again: %s", error)
-                await asyncio.sleep(RETRY_S)
+        async def step() -> None:
+            with UntilCompacted():
+                await watch()
+
+        def warn(error: CoordError) -> None:
+            log.warning("results cannot be watched; trying again: %s", error)
+
+        with suppress(CoordError):  # the client was closed
+            await keep_running(step, warn, on=CoordError)
 
     async def _watch_one(self, key: bytes) -> None:
         stored = self._prefix + key

@@ -21,13 +21,14 @@ from coord.celery.prefix_reads import read_prefix
 from coord.celery.publisher import OutgoingMessage, Publisher
 from coord.client import ops
 from coord.client.client import Client
-from coord.errors import CoordError, MaybeDone, Misuse, Refused, Unavailable
+from coord.client.retrying import keep_running
+from coord.errors import CoordError, Misuse, Refused
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.lock import Lock
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import WallTimer
-from coord.recipes.parts.waits import RETRY_S, pause_before_retry, until_gone
+from coord.recipes.parts.waits import until_gone
 
 STALLED_S = 2.0
 """After so long without progress, a consumer takes over. That does no harm if the sender lives."""
@@ -91,18 +92,16 @@ class UnsentMessages:
             SessionLost: the session ended; another consumer continues.
             Unavailable: the client was closed.
         """
-        lock = Lock(self._client, self._keys.finisher)
-        while True:
+        await keep_running(lambda: self._finish_stalled(session))
+
+    async def _finish_stalled(self, session: KeptLease) -> None:
+        await self._until_stalled()
+        if hold := await Lock(self._client, self._keys.finisher).try_acquire(session):
             try:
-                await self._until_stalled()
-                if hold := await lock.try_acquire(session):
-                    try:
-                        for kv in await read_prefix(self._client, self._keys.unsent):
-                            await self._send_stored(kv.key, kv.value)
-                    finally:
-                        await hold.abandon()
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
+                for kv in await read_prefix(self._client, self._keys.unsent):
+                    await self._send_stored(kv.key, kv.value)
+            finally:
+                await hold.abandon()
 
     async def _until_stalled(self) -> None:
         """Return when the first portion has been the first for STALLED_S."""

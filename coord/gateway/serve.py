@@ -15,6 +15,7 @@ import attrs
 
 from coord import aio
 from coord.client.credentials import Access
+from coord.client.retrying import until_answered
 from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.gateway.callers import Callers
@@ -30,7 +31,7 @@ from coord.transport.tls_context import TlsContext
 
 REQUEST_MS = 7_000.0  # etcd's default
 _STOP_S = 2.0  # for calls in progress at shutdown
-_RETRY_S = 0.2
+_OF_LOG_INS = (ErrorCode.LOG_IN_FAILED, ErrorCode.LOG_IN_NEEDED, ErrorCode.PERMISSION_DENIED)
 
 
 @attrs.frozen(kw_only=True)
@@ -148,15 +149,14 @@ async def _met(member: Member, clients: Iterable[aio.Client]) -> None:
     Raises:
         CoordError: a client has a wrong password, or its user no role.
     """
+
+    def give_up_if_lasting(error: CoordError) -> None:
+        if error.code in _OF_LOG_INS:
+            raise error
+
     for client in clients:
-        while True:
-            try:
-                await member.status(client)
-            except CoordError as error:
-                if error.code in {ErrorCode.LOG_IN_FAILED, ErrorCode.PERMISSION_DENIED}:
-                    raise
-                if error.code is ErrorCode.LOG_IN_NEEDED:
-                    break
-                await asyncio.sleep(_RETRY_S)
-            else:
-                break
+        try:
+            await until_answered(partial(member.status, client), give_up_if_lasting, on=CoordError)
+        except CoordError as error:
+            if error.code is not ErrorCode.LOG_IN_NEEDED:
+                raise
