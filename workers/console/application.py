@@ -32,7 +32,9 @@ def console_application(
         decodes: whether the API for programs decodes results with the codecs of `app`.
     """
     routes = [*ROUTES, FALLBACK, *file_routes()]
-    application = Starlette(routes=routes, middleware=[Middleware(BearerAuthentication, sessions)])
+    # By keyword: before 0.41.3, Starlette passes `app` so, which positional arguments collide with.
+    authentication = Middleware(BearerAuthentication, sessions=sessions)
+    application = Starlette(routes=routes, middleware=[authentication])
     guard = RequestGuard(application, names, base_path)
     application.state.sessions, application.state.token = sessions, guard.token
     application.state.application, application.state.decodes = app, decodes
