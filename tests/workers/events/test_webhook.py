@@ -2,6 +2,7 @@
 
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +11,8 @@ from coord.workers import App, Kit
 
 pytestmark = pytest.mark.integration
 
+MANUAL = (Path(__file__).parents[3] / "docs/jobs/events.md").read_text()
+OF_THE_MANUAL = MANUAL.partition('secret="')[2].partition('"')[0]
 SECRET = "whsec_c2lnbiB3aXRoIHRoaXM="
 
 
@@ -33,9 +36,9 @@ def receiver():
         serving.join()
 
 
-def deliver(host):
+def deliver(host, secret=SECRET):
     app = App()
-    app.webhook(f"http://{host}/t0ken/ü\r\n", "job.dead", secret=SECRET, queue="alerts")
+    app.webhook(f"http://{host}/t0ken/ü\r\n", "job.dead", secret=secret, queue="alerts")
 
     @app.job(max_attempts=1)
     def charge() -> None:
@@ -57,11 +60,13 @@ def test_an_event_is_posted_until_it_is_accepted(receiver):
     assert "t0ken" not in repr(ending)
 
 
-def test_the_library_of_standard_webhooks_accepts_the_signature(receiver):
+@pytest.mark.parametrize("secret", [SECRET, OF_THE_MANUAL, "any text"])
+def test_the_library_of_standard_webhooks_accepts_the_signature(receiver, secret):
     standardwebhooks = pytest.importorskip("standardwebhooks")
     host, requests = receiver
-    deliver(host)
-    payload = standardwebhooks.Webhook(SECRET).verify(*requests[-1])
+    deliver(host, secret)
+    shared = secret.encode() if secret == "any text" else secret
+    payload = standardwebhooks.Webhook(shared).verify(*requests[-1])
     assert (payload["type"], payload["data"]["cause"]) == ("job.dead", "ValueError: Müller's card")
 
 
