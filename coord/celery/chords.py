@@ -23,7 +23,7 @@ from celery import states
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError
 from celery.result import GroupResult
-from celery.utils.functional import _regen
+from celery.utils.functional import regen
 
 from coord.celery.batch import send_once
 from coord.celery.keys import quoted
@@ -79,11 +79,11 @@ class Chords:
 
         A generator is not examined, because its tasks are sent one by one as it yields them.
         """
-        if isinstance(header[1], _regen):
+        if type(header[1]) is type(regen(iter(()))):
             return
         group = self._results.app.GroupResult(*header)
         if any(isinstance(each, GroupResult) for each in group.results):
-            self._results._save_group(group.id, group)
+            self._results.save_group(group.id, group)
             self._results.cluster.run(self._keep_structure(group.id))
 
     def count(self, request: Any, state: str, result: Any) -> None:

@@ -70,8 +70,8 @@ def outage_s(options: Any) -> float:
 
 def patience_s() -> float:
     """Return how long this thread waits for the cluster; 0 for as long as any client."""
-    state = sys.modules.get("celery._state")  # kombu can be used without Celery
-    task = state.get_current_worker_task() if state else None
+    celery = sys.modules.get("celery")  # kombu can be used without it
+    task = celery.current_task.app.current_worker_task if celery and celery.current_task else None
     if task is None or task.request.is_eager:
         return _least_s.get()
     return max(_least_s.get(), outage_s(task.app.conf.broker_transport_options))

@@ -291,7 +291,9 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
     def _receive(self, key: bytes, value: bytes) -> None:
         """Add a state to those received. Called on the client's thread."""
         self._received.append(value)
-        awaited = tuple(self._awaited.get(self.backend._strip_prefix(key), ()))
+        awaited = tuple(
+            self._awaited.get(key.removeprefix(self.backend.task_keyprefix).decode(), ())
+        )
         waits = tuple(self._waits)
         concerned = [each for each in waits if any(result in each.left for result in awaited)]
         for wait in concerned or waits:  # one thread is enough, and many may be waiting

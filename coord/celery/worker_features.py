@@ -12,6 +12,7 @@ A worker also says at its start which tasks it would lose if it died.
 import logging
 import sys
 from collections.abc import Callable, Iterator
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -42,13 +43,15 @@ def enable_worker_features() -> None:
     for module, step in STEPS:
         if module in sys.modules:
             getattr(sys.modules[module], step).compatible_transports.add(DRIVER)
-    if control := sys.modules.get(CONTROL):
-        sys.modules["celery.signals"].worker_ready.connect(_warn_of_early_acks)
-        original = control.Panel.data.get("scheduled")
-        if original is not None and not isinstance(original, _Scheduled):
-            command = _Scheduled(original)
-            for name in ("scheduled", "dump_schedule"):
-                control.Panel.data[name] = command
+    if CONTROL in sys.modules:
+        _extend_worker()
+
+
+@cache
+def _extend_worker() -> None:
+    control = sys.modules[CONTROL]
+    sys.modules["celery.signals"].worker_ready.connect(_warn_of_early_acks)
+    control.inspect_command(alias="dump_schedule")(_Scheduled(control.scheduled))
 
 
 def _warn_of_early_acks(sender: Any, **_: Any) -> None:

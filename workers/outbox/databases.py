@@ -15,6 +15,7 @@ from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from coord.client.portal import Portal
 from coord.errors import ErrorCode, Misuse
+from coord.process.foreign_names import foreign
 
 Connect = Callable[[], Any]
 DIALECTS = ("postgresql", "mysql", "sqlite")
@@ -140,7 +141,7 @@ def _is_session(connection: Any) -> bool:
 def _bind_arguments(session: Any, table: str) -> dict[str, Any]:
     session = session() if callable(session) else session  # a scoped_session
     session = getattr(session, "sync_session", session)
-    binds = getattr(session, "binds", None) or getattr(session, "_Session__binds", {})  # 2.1, 2.0
+    binds = foreign(session, "binds", "_Session__binds")  # public since SQLAlchemy 2.1
     named = {bind for key, bind in binds.items() if getattr(key, "fullname", "") == table}
     if not named and (session.bind is not None or not binds):
         return {}
@@ -154,9 +155,11 @@ def descriptor_of(connection: Any) -> int | None:
     """Return the descriptor of a connection's socket; None if it has none, or does not tell."""
     if library_of(connection) in ("django", "sqlalchemy"):
         connection = getattr(connection.connection, "driver_connection", connection.connection)
-    if transport := getattr(connection, "_transport", None):  # of asyncpg
-        connection = transport.get_extra_info("socket")
-    connection = getattr(connection, "_sock", connection)  # of PyMySQL and pg8000
+    drivers = {kind.__module__.partition(".")[0] for kind in type(connection).__mro__}
+    if "asyncpg" in drivers:
+        connection = foreign(connection, "_transport").get_extra_info("socket")
+    elif drivers & {"pymysql", "pg8000"}:
+        connection = foreign(connection, "_sock")
     with suppress(AttributeError, OSError):
         return int(connection.fileno())
     return None
