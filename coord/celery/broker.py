@@ -11,6 +11,7 @@ from coord.celery.keys import Keys, unquoted
 from coord.celery.large_values import LargeValues
 from coord.celery.prefix_reads import list_keys
 from coord.celery.publisher import QUEUES_MAX, OutgoingMessage, Publisher, QueueInfo
+from coord.celery.revocations import Revocations
 from coord.celery.stored_message import decode_message
 from coord.celery.unsent import UnsentMessages
 from coord.celery.unsupported import check_exchange
@@ -71,6 +72,7 @@ class Broker:
         """Queues that this connection uses without having declared them."""
         self._opening = asyncio.Lock()
         self.exchanges = Exchanges(client, keys)
+        self.revocations = Revocations(client, keys)
         self.consumer: Consumer | None = None
 
     async def open_consumer(self) -> Consumer:

@@ -2,7 +2,7 @@
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
 from typing import Any
 
@@ -19,6 +19,7 @@ from coord.celery.broker import Publication
 from coord.celery.consumer import Delivery, PrefetchWindow, Subscription
 from coord.celery.keys import rank_of
 from coord.celery.publisher import OutgoingMessage, QueueInfo
+from coord.celery.revocations import known_as_revoked, revoked_by
 from coord.celery.stored_message import StoredMessage, encode_message
 from coord.celery.unsupported import check_consumer, check_exchange, check_queue
 from coord.errors import ErrorCode, Unavailable
@@ -176,22 +177,27 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if ttl_ms and (message.get("headers") or {}).get("expires"):
             ttl_ms = max(ttl_ms, due_unix_ms - now_unix_ms) + EXPIRED_KEPT_MS
         rank = rank_of(properties.get("priority"), lowest_first=self._lowest_first)
-        value = _encode(message, now_unix_ms + ttl_ms if ttl_ms else 0)
+        value = _encode(message, now_unix_ms, now_unix_ms + ttl_ms if ttl_ms else 0)
         outgoing = OutgoingMessage(QueueInfo(routing_key), rank, value, ttl_ms, due_unix_ms)
         is_transient = properties.get("delivery_mode") == TRANSIENT_DELIVERY_MODE
         publication = Publication(
             exchange or "", routing_key or "", outgoing, self.deadletter_queue, is_transient
         )
         batch, address = current_batch(), self.connection.address
+        if revoked := revoked_by(exchange or "", message):
+            self._write(self._broker.revocations.store(revoked))
         if not (batch and batch.add(address, self._cluster, self._broker, publication)):
-            try:
-                self._cluster.run(self._broker.publish([publication]))
-            except Unavailable as error:
-                if error.code is not ErrorCode.TIMED_OUT:
-                    raise
-                # Of another error, kombu would connect again, several times: in vain, because the
-                # client has just tried all members, and the caller would wait for half a minute.
-                raise OperationalError(str(error)) from error
+            self._write(self._broker.publish([publication]))
+
+    def _write(self, work: Coroutine[Any, Any, object]) -> None:
+        try:
+            self._cluster.run(work)
+        except Unavailable as error:
+            if error.code is not ErrorCode.TIMED_OUT:
+                raise
+            # Of another error, kombu would connect again, several times: in vain, because the
+            # client has just tried all members, and the caller would wait for half a minute.
+            raise OperationalError(str(error)) from error
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callback, consumer_tag: str, **options: Any
@@ -205,7 +211,11 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         def deliver(delivery: Delivery) -> Any:
             if not self._window.limit:
                 self._cluster.call_soon(self._window.mark_read, delivery.key)
-            return callback(self._message(delivery, no_ack=no_ack))
+            message = self._message(delivery, no_ack=no_ack)
+            if not delivery.is_revoked:
+                return callback(message)
+            with known_as_revoked(message.headers["id"]):
+                return callback(message)
 
         self.connection.callbacks[queue] = deliver
         self._cluster.run(self._broker.subscribe(Subscription(queue, self._window, no_ack)))
@@ -297,12 +307,12 @@ def _ttl_ms(given: str | float | None) -> int:
     return int(given) or AT_ONCE_MS
 
 
-def _encode(message: dict[str, Any], expires_unix_ms: int) -> bytes:
+def _encode(message: dict[str, Any], sent_unix_ms: int, expires_unix_ms: int) -> bytes:
     """Return the value to store for a message from kombu."""
     head = {name: value for name, value in message.items() if name != "body"}
     body = message["body"] or b""
     content = body.encode() if isinstance(body, str) else bytes(body)
-    return encode_message(StoredMessage(dumps(head), content, expires_unix_ms))
+    return encode_message(StoredMessage(dumps(head), content, expires_unix_ms, b"", sent_unix_ms))
 
 
 def decoded(message: StoredMessage) -> dict[str, Any]:

@@ -17,20 +17,23 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from coord.celery.ack_writer import AckWriter
 from coord.celery.admission import Admission
 from coord.celery.keys import TIME_DIGITS, Keys, unquoted
 from coord.celery.large_values import LargeValues
 from coord.celery.publisher import NO_ACK, ONE_SLOT, Publisher
+from coord.celery.revocations import Revocations
 from coord.celery.stored_message import StoredMessage, decode_message
 from coord.celery.unsent import UnsentMessages
 from coord.client import ops
 from coord.client.client import Client
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import keep_running, until_answered
 from coord.client.session import Session
 from coord.client.tasks import first_of
-from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
+from coord.errors import CoordError, ErrorCode
 from coord.protocol.limits import CLAIM_KEYS_MAX
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import ClaimReply, TxnOp
@@ -38,11 +41,9 @@ from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
-from coord.recipes.parts.waits import pause_before_retry
 
 UNREAD_MAX = 500
 """Messages delivered but not yet read by the application, if the channel has no prefetch limit."""
-RETRY_S = 0.2
 
 log = logging.getLogger("coord.celery")
 
@@ -58,6 +59,7 @@ class Delivery:
         message: the message.
         deliveries: how often it has been delivered, this time included.
         large_body: the reference to its body, if that is stored in parts.
+        is_revoked: it is a task that a worker must discard.
     """
 
     queue: str
@@ -66,6 +68,7 @@ class Delivery:
     message: StoredMessage
     deliveries: int
     large_body: bytes = b""
+    is_revoked: bool = False
 
 
 @define(eq=False)
@@ -185,6 +188,7 @@ class Consumer:
         """References to the bodies of delivered messages, if these are stored in parts."""
         self._acks = AckWriter(client, session, fail)
         self._admission = Admission(client, keys, self.connection, session.lease)
+        self._revocations = Revocations(client, keys)
         self._seen = 0
         self._progress = asyncio.Event()
         self._watching = asyncio.create_task(self._watch_deliveries(), name="celery messages")
@@ -285,17 +289,20 @@ class Consumer:
                         self._on_progress(max(self._seen, watch.revision))
                         while True:
                             batch = await next_batch(watch)
+                            new = [each.kv for each in batch.events if each.kind is EventKind.PUT]
+                            revoked = await self._revocations.among(new)
                             for event in batch.events:
                                 if event.kind is EventKind.PUT:
-                                    await self._receive(event.kv)
+                                    await self._receive(event.kv, revoked)
                                 else:
                                     self._on_deleted(event.kv.key)
                             self._on_progress(batch.revision)
                             start = batch.revision + 1
                 found = await self._client.get(self._unacked, prefix=True)
+                revoked = await self._revocations.among(found.kvs)
                 for kv in found.kvs:
                     if kv.key not in self._windows:
-                        await self._receive(kv)
+                        await self._receive(kv, revoked)
                 start = found.revision + 1
         except CoordError as error:
             self._fail(error)
@@ -310,7 +317,7 @@ class Consumer:
         while self._seen < revision:
             await self._progress.wait()
 
-    async def _receive(self, kv: KeyValue) -> None:
+    async def _receive(self, kv: KeyValue, revoked: set[bytes]) -> None:
         queue = unquoted(kv.key[len(self._unacked) :].partition(b"/")[0])
         subscription = self._subscriptions.get(queue)
         window = subscription.window if subscription else None
@@ -319,7 +326,7 @@ class Consumer:
         elif delivery := await self._decode(queue, kv):
             window.add(kv.key)
             self._windows[kv.key] = window
-            self._deliver(delivery)
+            self._deliver(evolve(delivery, is_revoked=True) if kv.key in revoked else delivery)
 
     async def _decode(self, queue: str, kv: KeyValue) -> Delivery | None:
         """Return a message. One that has expired or cannot be decoded is deleted instead."""
@@ -333,7 +340,7 @@ class Consumer:
             if not message.expires_unix_ms or message.expires_unix_ms > time.time() * 1000:
                 if not large_body:
                     return Delivery(queue, kv.key, kv.create_revision, message, kv.claims)
-                if (body := await self._large.read(large_body)) is not None:
+                if (body := await until_answered(lambda: self._large.read(large_body))) is not None:
                     self._large_bodies[kv.key] = large_body
                     whole = msgspec.structs.replace(message, body=body)
                     return Delivery(queue, kv.key, kv.create_revision, whole, kv.claims, large_body)
@@ -360,8 +367,9 @@ class Consumer:
                 self._fail(error)
 
     async def _take_part(self) -> None:
-        """Be registered in the space, and bring delayed and unsent messages to their queues."""
-        await first_of(self._admission.run(), self._move_delayed(), self._send_unsent())
+        """Be registered, know of revocations, and bring waiting messages to their queues."""
+        following = self._admission.run(), self._revocations.follow()
+        await first_of(*following, self._move_delayed(), self._send_unsent())
 
     async def _send_unsent(self) -> None:
         await self._admission.granted.wait()
@@ -375,11 +383,7 @@ class Consumer:
     async def _claim_forever(self, subscription: Subscription) -> None:
         await self._admission.granted.wait()
         await self._until_seen(1)
-        while True:
-            try:
-                await self._claim_or_wait(subscription)
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
+        await keep_running(lambda: self._claim_or_wait(subscription))
 
     async def _claim_or_wait(self, subscription: Subscription) -> None:
         """Claim messages, or wait until there are some."""

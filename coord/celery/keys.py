@@ -15,6 +15,8 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     finisher/                  lock of the connection that publishes them for a dead sender
     worker/C                   C consumes or is a beat, so no hold can be set; under C's lease
     hold/                      the reasons why no connection may consume, see `admission.py`
+    revoked/task/ID            when it was revoked, in Unix milliseconds; see `revocations.py`
+    revoked/stamp/NAME=JSON    the same, for all tasks with that stamp
     known/Q                    Q was declared; the time to live of its messages, if they have one
     exchange/E                 type of E; written again whenever its bindings change
     bind/E/Q/KEY/C             a binding; C is empty if it does not end with a connection
@@ -130,6 +132,11 @@ class Keys:
     def holds(self) -> bytes:
         """Prefix of the reasons why no connection may consume; set by a copy or a restore."""
         return self.prefix + b"hold/"
+
+    @property
+    def revoked(self) -> bytes:
+        """Prefix of the revocations."""
+        return self.prefix + b"revoked/"
 
     @property
     def all_declared(self) -> bytes:

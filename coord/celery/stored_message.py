@@ -12,12 +12,14 @@ class StoredMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
         expires_unix_ms: not delivered after this time; 0 if it does not expire.
         large_body: a reference to the body if it is large, see `large_values.py`; `body` is then
             empty.
+        sent_unix_ms: by the sender's clock, for revocations; 0 before coord 0.6.0.
     """
 
     head: str
     body: bytes
     expires_unix_ms: int = 0
     large_body: bytes = b""
+    sent_unix_ms: int = 0
 
 
 _encoder = msgspec.msgpack.Encoder()

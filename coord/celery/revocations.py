@@ -1,0 +1,176 @@
+"""Keeps revocations in the cluster. Celery has them only in the memory of the workers that heard.
+
+Whoever broadcasts a revocation first stores it, with its time. Like Celery's own, it counts for the
+messages that were sent before it or within three hours, such as the retry of a running task. So the
+id of a task can be used again later. It is kept until all those messages should long have been
+delivered. A consumer looks its messages up only while the space has any revocation.
+"""
+
+import hashlib
+import json
+import logging
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, NoReturn
+
+import msgspec
+from kombu.exceptions import KombuError
+from kombu.serialization import loads
+from kombu.utils import json as kombu_json
+
+from coord.celery.keys import TIME_DIGITS, Keys, quoted
+from coord.celery.stored_message import decode_message
+from coord.client import ops
+from coord.client.client import Client
+from coord.client.retrying import keep_running, until_answered
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
+from coord.recipes.parts.paging import read_keys
+from coord.recipes.parts.timer import WallTimer
+from coord.recipes.parts.waits import until_gone
+
+COVERS_MS = 3 * 3_600_000
+BACKLOG_MS = 7 * 86_400_000
+"""How long a message may wait in its queue after it is due."""
+_AT_ONCE = 256
+_NAME_BYTES_MAX = 200
+
+log = logging.getLogger("coord.celery")
+
+
+def revoked_by(exchange: str, message: Mapping[str, Any]) -> list[bytes]:
+    """Return the names of what a message revokes, which this process has just encoded."""
+    if not exchange.endswith(".pidbox") or exchange.startswith("reply."):
+        return []
+    kind = message["content-type"]
+    try:
+        command = loads(message["body"], kind, message["content-encoding"], accept={kind})
+    except KombuError as error:
+        log.warning("if this command is a revocation, only running workers keep it: %s", error)
+        return []
+    if not isinstance(command, dict) or command.get("destination") or command.get("pattern"):
+        return []  # other workers are meant to run it
+    given = command.get("arguments") or {}
+    if command.get("method") in ("revoke", "terminate"):
+        return [_name("task", each) for each in _listed(given.get("task_id"))]
+    if command.get("method") == "revoke_by_stamped_headers":
+        stamps = given.get("headers") or {}
+        if isinstance(stamps, list):  # from the command line
+            stamps = dict(each.partition("=")[::2] for each in stamps)
+        return _stamp_names(stamps)
+    return []
+
+
+@contextmanager
+def known_as_revoked(task_id: str) -> Iterator[None]:
+    """Let a worker in this process discard a task during the block, with its signal and result."""
+    state = sys.modules.get("celery.worker.state")
+    if state is None or task_id in state.revoked:
+        yield
+        return
+    state.revoked.add(task_id)
+    try:
+        yield
+    finally:
+        state.revoked.discard(task_id)
+
+
+class Revocations:
+    """Those of one space. Used on the client's thread only."""
+
+    def __init__(self, client: Client, keys: Keys) -> None:
+        self._client = client
+        self._keys = keys
+        self._leases = ExpiryLeases(client, WallTimer())
+        self._may_exist = True
+
+    async def store(self, names: Sequence[bytes]) -> None:
+        """Store what `revoked_by` has returned; after an error, some may be stored."""
+        now_unix_ms, delayed = int(time.time() * 1000), self._keys.delayed
+        found = await self._client.get(
+            delayed, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND
+        )
+        dues = (int(kv.key[len(delayed) :][:TIME_DIGITS], 16) for kv in found.kvs)
+        kept_ms = max(next(dues, 0) - now_unix_ms, COVERS_MS) + BACKLOG_MS
+
+        async def put(some: Sequence[bytes]) -> None:
+            lease, value = await self._leases.lease_for(kept_ms, len(some)), b"%d" % now_unix_ms
+            puts = [ops.put(self._keys.revoked + name, value, lease=lease) for name in some]
+            await self._client.txn(success=puts)
+
+        unique = list(dict.fromkeys(names))
+        for at in range(0, len(unique), _AT_ONCE):
+            await self._leases.retrying(partial(put, unique[at : at + _AT_ONCE]))
+
+    async def among(self, messages: Sequence[KeyValue]) -> set[bytes]:
+        """Return the keys of those stored messages that are revoked; this outlasts an outage."""
+        if not self._may_exist:
+            return set()
+        asked = [
+            (kv.key, sent_unix_ms, self._keys.revoked + name)
+            for kv in messages
+            for sent_unix_ms, name in _names_of(kv.value)
+        ]
+        if not asked:
+            return set()
+        found = await until_answered(lambda: read_keys(self._client, [key for *_, key in asked]))
+        return {
+            key
+            for (key, sent_unix_ms, _), kv in zip(asked, found, strict=True)
+            if kv is not None and sent_unix_ms <= int(kv.value) + COVERS_MS
+        }
+
+    async def follow(self) -> NoReturn:
+        """Spare `among` its work while there is no revocation."""
+        await keep_running(self._until_changed)
+
+    async def _until_changed(self) -> None:
+        client, prefix = self._client, self._keys.revoked
+        found = await client.get(prefix, prefix=True, limit=1)
+        if first := only(found):
+            await until_gone(client, first.key, first.create_revision, found.revision)
+            return
+        self._may_exist, start = False, found.revision + 1
+        try:
+            with UntilCompacted():
+                async with client.watch(prefix, prefix=True, start_revision=start) as watch:
+                    await next_batch(watch)
+        finally:
+            self._may_exist = True
+
+
+def _names_of(value: bytes) -> list[tuple[int, bytes]]:
+    """Return the names by which a stored message can be revoked, each with when it was sent."""
+    try:
+        message = decode_message(value)
+        headers = kombu_json.loads(message.head).get("headers") or {}
+    except (msgspec.DecodeError, ValueError):
+        return []  # whoever takes it reports that
+    if not (headers.get("task") and headers.get("id")):
+        return []
+    stamps = headers.get("stamps")
+    names = [_name("task", headers["id"]), *_stamp_names(stamps if type(stamps) is dict else {})]
+    return [(message.sent_unix_ms, name) for name in names]
+
+
+def _stamp_names(stamps: Mapping[str, Any]) -> list[bytes]:
+    return [
+        _name("stamp", f"{stamp}={json.dumps(value, sort_keys=True, default=str)}")
+        for stamp, values in stamps.items()
+        for value in _listed(values)
+    ]
+
+
+def _listed(given: Any) -> list[Any]:
+    return [] if given is None else list(given) if isinstance(given, list | tuple) else [given]
+
+
+def _name(kind: str, text: object) -> bytes:
+    name = quoted(str(text))
+    short = name if len(name) <= _NAME_BYTES_MAX else hashlib.sha256(name).hexdigest().encode()
+    return kind.encode() + b"/" + short
