@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from celery import Celery
+from celery._state import _task_stack
 
 from coord.celery import patience
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
@@ -52,8 +53,9 @@ def test_only_the_task_of_a_worker_waits(options, wait_s):
     with Celery(set_as_current=False, broker_transport_options=options) as app:
         task = app.task(name="wait", shared=False, lazy=False)(patience.patience_s)
         task.push_request(called_directly=False)
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("celery._state.get_current_worker_task", lambda: task)
+        with ExitStack() as stack:
+            _task_stack.push(task)  # as a worker does
+            stack.callback(_task_stack.pop)
             assert patience.patience_s() == wait_s
         assert (task.apply().result, patience.patience_s()) == (0, 0)
         with patience.recording():
