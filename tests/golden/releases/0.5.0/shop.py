@@ -196,6 +196,7 @@ UPLOADS = Pipeline(
         Stage("total", listed(note.call("total")), after=("upload",)),
     ),
     fail_fast=False,
+    keep=DECADE,
 )
 ETL = Pipeline("etl", (Stage("etl", listed(note.call("etl"))),))
 REPORT = Pipeline("report", (Stage("report", listed(note.call("report")), gate=RunDone("etl")),))
