@@ -154,7 +154,7 @@ PREPARED = (
 )  # fmt: skip
 WRITES = (
     "schedule set other --every 60 --job fail", "schedule pause kept", "schedule run kept",
-    "schedule remove kept", "schedule backfill kept --from 2026-01-01 --yes",
+    "schedule remove kept", "schedule backfill kept --from 2026-01-01 --to 2026-01-02 --yes",
     "gate set other --signal x", "gate signal kept x", "gate open kept", "gate remove kept --yes",
     "limit set other --rate 1", "limit remove kept", "queue pause default", "queue resume kept",
     "job submit add a=1 b=2",

@@ -164,14 +164,14 @@ def test_everything_known_of_a_job_is_shown_and_why_it_waits(coord_command: Any)
 
 
 def test_a_job_says_which_time_or_limit_it_waits_for(coord_command: Any) -> None:
-    later = submitted(coord_command, "send", "--at", "2030-01-02T03:04:05+00:00")
+    later = submitted(coord_command, "send", "--at", "2999-01-02T03:04:05+00:00")
     parked = submitted(coord_command, "send", "--limit", "tenant.a")
-    assert "waits for 2030" in coord_command("job", "show", str(later)).stdout
+    assert "waits for 2999" in coord_command("job", "show", str(later)).stdout
     assert "limit tenant.a" in coord_command("job", "show", str(parked)).stdout
     listed = coord_command("job", "list").stdout.splitlines()
     assert [line.split()[1] for line in listed] == ["parked", "later"]
     assert "behind tenant.a" in listed[0]
-    assert "due 2030" in listed[1]
+    assert "due 2999" in listed[1]
 
 
 def test_a_running_job_shows_its_worker_and_how_far_it_is(coord_command: Any) -> None:
