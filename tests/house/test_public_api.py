@@ -185,6 +185,16 @@ assert threading.active_count() == 1, threading.enumerate()
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.parametrize("module", ["coord.workers.child.__main__", "coord.workers.facade.app"])
+def test_producers_and_children_start_without_the_slowest_imports(module: str) -> None:
+    """A module that they import logs with `LazyLog`."""
+    script = f"import sys, {module}; print(*sys.modules.keys() & ('structlog', 'rich'))"
+    done = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, check=True
+    )
+    assert done.stdout.split() == []
+
+
 def test_the_client_does_not_bring_the_server_along() -> None:
     script = "import sys, coord.api; print(*(name for name in sys.modules if name[:6] == 'coord.'))"
     done = subprocess.run(
