@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 import structlog
 from attrs import Factory, define
@@ -110,6 +110,7 @@ class Conduct:
         enqueued: how many children it has enqueued under this claim.
         mark: the mark of its last write.
         last_records: what is written in the transaction of its ending.
+        questions: those that are being served, each with its run.
     """
 
     keys: FlowKeys
@@ -125,6 +126,7 @@ class Conduct:
     steps: RunningSteps | None = None
     writes: deque[_Writing] = Factory(deque)
     limits: dict[str, tuple[asyncio.TimerHandle, Write]] = Factory(dict)
+    questions: dict[tuple[int, int], Question] = Factory(dict)
     enqueuing: asyncio.Lock = Factory(asyncio.Lock)
 
 
@@ -154,7 +156,7 @@ class Children(Protocol):
 
 
 class Recorder:
-    """Serves the durable functions of one session."""
+    """Serves the durable functions of one session, and of those that take its jobs over."""
 
     def __init__(
         self,
@@ -162,6 +164,7 @@ class Recorder:
         children: Children,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
         on_enqueued: Callable[[Held, Sequence[NewJob]], None],
+        check_lease: Callable[[], Awaitable[None]],
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -170,6 +173,7 @@ class Recorder:
             children: receive the answers.
             spawn: starts a task that ends with the session.
             on_enqueued: is told of the new children of a function.
+            check_lease: returns unless the session is lost, and its claims may be regained.
         """
         self._store = store
         self._client = store.client
@@ -177,11 +181,28 @@ class Recorder:
         self._children = children
         self._spawn = spawn
         self._on_enqueued = on_enqueued
+        self._check_lease = check_lease
         self._ready: dict[Held, None] = {}
         """The jobs with writes, none of which is under way."""
         self._under_way = 0
         self._is_scheduled = False
         self._answered = asyncio.Event()
+
+    def resume(
+        self,
+        jobs: Sequence[Held],
+        spawn: Callable[[Coroutine[Any, Any, None]], object],
+        on_enqueued: Callable[[Held, Sequence[NewJob]], None],
+        check_lease: Callable[[], Awaitable[None]],
+    ) -> None:
+        """Repeat under a new session what the end of the last one has cut short for these jobs."""
+        self._spawn, self._on_enqueued, self._check_lease = spawn, on_enqueued, check_lease
+        self._ready, self._under_way = {}, 0
+        for held in jobs:
+            if held.flow is not None:
+                self._go_on(held)
+                for (run, _), question in held.flow.questions.items():
+                    spawn(self._serve(held, run, question))
 
     def conduct(self, held: Held) -> Conduct:
         """Return what is known about a job; it counts as durable from now on."""
@@ -220,6 +241,7 @@ class Recorder:
         elif isinstance(request, Limit):
             self._limit(held, question.mark, request)
         else:
+            conduct.questions[held.run, question.number] = question
             self._spawn(self._serve(held, held.run, question))
 
     def end_steps(self, held: Held, crash: str = "", *, is_shared: bool = False) -> None:
@@ -256,7 +278,7 @@ class Recorder:
         writes = conduct.writes
         may_skip = is_done and (conduct.is_noted or run_of(held.job) is None)
         if may_skip and (last := _beside_ending(conduct, held.kv.key)) is not None:
-            conduct.last_records = last if held.job.result_ttl_ms else ()
+            conduct.last_records = (last or conduct.last_records) if held.job.result_ttl_ms else ()
             if held in self._ready:
                 del self._ready[held]
                 writes.clear()
@@ -368,6 +390,8 @@ class Recorder:
         except CoordError as error:
             self._refused(conducts, error)
         else:
+            if not all(cast(TxnReply, each).succeeded for each in replies[: len(nested)]):
+                await self._check_lease()
             for conduct, reply in zip(conducts, replies[: len(nested)], strict=True):
                 assert isinstance(reply, TxnReply)
                 conduct.is_noted = True
@@ -441,6 +465,7 @@ class Recorder:
             answer = await until_answered(work, _log_outage)
         except CoordError as error:
             answer = Answer(0, refusal=f"the store refused a request: {error}")
+        self.conduct(held).questions.pop((run, question.number), None)
         self._answer(held, run, replace(answer, number=question.number))
 
     async def _load(self, held: Held, load: Load) -> Answer:
@@ -511,6 +536,7 @@ class Recorder:
         reads: list[TxnOp] = [ops.get(notes, prefix=True, keys_only=True), ops.delete(notes)]
         reply = await self._client.txn([_fence(held)], reads)
         if not reply.succeeded:
+            await self._check_lease()
             self.conduct(held).refusal = LOST
             return {}
         names = (kv.key.removeprefix(notes).decode() for kv in reply.replies[0].kvs)  # type: ignore[union-attr]

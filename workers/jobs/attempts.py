@@ -55,9 +55,9 @@ def used(job: Job) -> int:
     return job.tries + job.started_claim
 
 
-def current(job: Job, claims: int) -> int:
-    """Return the number of the attempt that a held job makes under its claim number `claims`."""
-    return used(job) + (job.started_claim != claims)
+def current(job: Job) -> int:
+    """Return the number of the attempt that a held job makes, or is about to."""
+    return used(job) + (not job.started_claim)
 
 
 def is_started(job: Job) -> bool:

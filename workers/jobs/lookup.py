@@ -60,7 +60,7 @@ class JobStatus:
         if self.job is None:
             return self.kv.claims
         if self.state is State.HELD:
-            return attempts.current(self.job, self.kv.claims)
+            return attempts.current(self.job)
         return attempts.used(self.job)
 
     @property

@@ -2,8 +2,8 @@
 
 Job functions never run in the process that renews leases. Functions that run in a child process get
 up to one process per slot, for one job at a time. Coroutines and functions in threads share one
-process. The pool outlives sessions; when a session is lost, the processes with running jobs are
-killed. A call of a batch function is given like one job; the owner hears only of its members.
+process. The pool outlives sessions, and so do its running jobs; see `reclaim`.
+A call of a batch function is given like one job; the owner hears only of its members.
 """
 
 import asyncio
@@ -482,6 +482,13 @@ class ChildPool:
             )
             self._reports.clear()
             self._reports_sent.set()
+
+    def give_up(self, held: HeldJob, cause: str) -> None:
+        """Like `cancel`, but without a grace time if the job has its child to itself."""
+        if (child := self._child_of(held)) is not None and [*child.assigned.values()] == [held]:
+            self._kill_for(child, held, cause)
+        else:
+            self.cancel(held, cause)
 
     def kill_for(self, held: HeldJob, cause: str) -> None:
         """Kill the child that runs a job; `owner.on_outcomes` is called, others are returned."""

@@ -86,13 +86,15 @@ class ClaimRecords:
         """Record new checkpoints and the starts of long jobs, until cancelled."""
         while True:
             await asyncio.sleep(SCAN_S)
-            now_s, functions = asyncio.get_running_loop().time(), self._pool.known.functions
+            now_s = asyncio.get_running_loop().time()
             for held in self._pool.assigned:
-                if held in self.pending or not _is_behind(held, now_s):
-                    continue
-                # The recorder of durable functions rewrites their claims, and has their progress.
-                if not ((known := functions.get(held.job.name)) and known.version):
-                    self.add(held, in_company=attempts.is_in_company(held.job))
+                if held not in self.pending and _is_behind(held, now_s):
+                    self.add_running(held)
+
+    def add_running(self, held: HeldJob) -> None:
+        """Record a running job, unless it is durable: the recorder rewrites those claims."""
+        if not ((known := self._pool.known.functions.get(held.job.name)) and known.version):
+            self.add(held, in_company=attempts.is_in_company(held.job))
 
     async def send(self) -> None:
         """Send records as they are added, until cancelled."""

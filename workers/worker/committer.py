@@ -8,7 +8,7 @@ is sent again until the session ends.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import compress
 from operator import not_
@@ -129,7 +129,10 @@ class Committer:
         handover: Handover | None = None,
         *,
         wants_success: Callable[[str], bool] = lambda _: False,
+        check_lease: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        """Prepare; `check_lease` is awaited before a verdict is given up as stale."""
+        self._check_lease = check_lease
         self._wants_success = wants_success
         self._handover = handover
         self._client = client
@@ -260,6 +263,8 @@ class Committer:
         passing.answered(reply.replies)
         replies = iter(reply.replies)
         results = list(filter(None, map(self._on_reply, singles, replies)))
+        if self._check_lease and any(how is Settled.STALE for _, _, how in results):
+            await self._check_lease()
         for op, some in bulks:
             results += self._on_rows(some, moved(op, next(replies)))
         if results:

@@ -165,7 +165,7 @@ class Dispatcher:
 
     def sweep_later(self) -> None:
         """Schedule the periodic check, which goes on while any job waits or runs."""
-        if self._sweep_timer is None:
+        if self._sweep_timer is None and not self._is_closed:
             self._sweep_timer = asyncio.get_running_loop().call_later(SWEEP_S, self._sweep)
 
     def _dispatch_backlog(self) -> None:

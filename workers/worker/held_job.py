@@ -63,6 +63,8 @@ class HeldJob:
             worker's claim.
         is_interrupted: whether it was interrupted for a reason that is not its own.
         interruption: that reason.
+        verdict: what is to become of it, once that is decided.
+        is_regained: whether its claim was lost with a lease, and made again; see `reclaim`.
         is_overdue: whether it was interrupted at its total limit.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
         stage: the stage of its pipeline, once the worker has read whether that stops.
@@ -100,6 +102,8 @@ class HeldJob:
     is_restartable: bool = True
     reported_by: frozenset[str] = frozenset()
     interruption: str = WORKER_STOPPED
+    verdict: "Verdict | None" = None
+    is_regained: bool = False
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.
@@ -135,6 +139,14 @@ class HeldJob:
         """Count the attempts that were lost with their workers; see `attempts.claimed`."""
         claimed = attempts.claimed(self.job, self.kv.claims, trusts_records=trusts_records)
         self.job, self.attempt, self.losses = claimed.job, claimed.attempt, claimed.losses
+
+    def regain(self, kv: KeyValue) -> None:
+        """Go on under the new claim `kv`."""
+        self.kv = msgspec.structs.replace(kv, value=self.kv.value)
+        self.rewrites, self.is_regained = 0, True
+        if isinstance(self.verdict, End):
+            ending = msgspec.structs.replace(self.verdict.ending, token=self.token)
+            self.verdict = msgspec.structs.replace(self.verdict, ending=ending)
 
     def stop_clocks(self) -> None:
         """Cancel its time limits, because the attempt is over."""

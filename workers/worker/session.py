@@ -6,8 +6,8 @@
 Jobs pass from part to part in batches, as they were claimed or answered; one job is a batch of one.
 
 Verdicts are sent until the session ends, even after a long outage; see `outage`. When the session
-is lost, the running jobs are killed, because the cluster has given them to other workers. When the
-worker is told to stop, running jobs may continue for a grace time; after that they are interrupted,
+is lost, it goes on collecting outcomes until the next one takes its jobs over; see `reclaim`. When
+the worker is told to stop, running jobs may continue for a grace time; then they are interrupted,
 have some time to clean up, and return to the queue.
 """
 
@@ -19,8 +19,9 @@ from itertools import groupby
 
 import structlog
 
+from coord.client import ops
 from coord.client.retrying import until_answered
-from coord.client.tasks import join
+from coord.client.tasks import join, unless
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
@@ -80,9 +81,10 @@ from coord.workers.worker.held_job import (
 from coord.workers.worker.isolation import spared
 from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
 from coord.workers.worker.kept_slots import KeptSlots
-from coord.workers.worker.outage import OutageGuard
+from coord.workers.worker.outage import IN_DOUBT, OutageGuard
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.pipeline_stops import PipelineStops
+from coord.workers.worker.reclaim import reclaim
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.runaway_guard import RunawayGuard
 from coord.workers.worker.settings import WorkerSettings
@@ -95,6 +97,7 @@ from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
 SUSPECTS_MAX = 1_000  # that wait without a slot
 TERM_SPREAD_S = 1.0  # between the signals to a child and to its worker
+CLAIM_LOST = "its claim was lost"
 STACKS_S = 0.3  # time for the children to write their stacks
 
 log = structlog.get_logger("workers")
@@ -147,15 +150,22 @@ class WorkerSession:
             self,
             handover,
             wants_success=self._subscriptions.wants_success,
+            check_lease=self._check_lease,
         )
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._starts = StartReports(client, places, timer)
         store = JobStore(client, places, timer)
         self._runaways = RunawayGuard(store)
-        self._recorder = Recorder(store, pool, self._spawn, self._runaways.add_children)
+        self._previous = pool.owner if isinstance(pool.owner, WorkerSession) else None
+        """The lost session whose jobs this one has yet to take over."""
+        self._recorder: Recorder = (
+            self._previous._recorder
+            if self._previous is not None
+            else Recorder(store, pool, self._spawn, self._runaways.add_children, self._check_lease)
+        )
         self._cancels = CancelRequests(client, places)
         self._stops = PipelineStops(
-            client, places, self._held.values(), self._queue_all, self._abort
+            client, places, self._held.values(), self._on_checked, self._abort
         )
         self._log_feeds = LogFeeds(client, places, settings.name, self._request_log)
         self._unrunnable = UnrunnableJobs(client, places, settings.name, timer)
@@ -219,8 +229,10 @@ class WorkerSession:
         """Work until told to stop; then finish or return the held jobs.
 
         Raises:
-            SessionLost: the session ended; all jobs it held are back in the queue.
+            SessionLost: the session ended; its jobs are back in the queue. If it is still the
+                owner of the pool, it has work that the next session should keep.
         """
+        is_lost = False
         try:
             async with (
                 self._reporter,
@@ -231,17 +243,83 @@ class WorkerSession:
                 self._subscriptions,
             ):
                 await self._run(shutdown, registration)
+        except SessionLost:
+            is_lost = True
+            raise
         finally:
             self._committer.close()
             self._dispatcher.close()
+            self._claiming = False
+            if self._pool.owner is self and is_lost:
+                self._keep_work()
+            elif self._pool.owner is self:
+                self._pool.owner = None
+                self._pool.abandon(CLAIM_LOST)
+
+    def _keep_work(self) -> None:
+        """End the jobs that must not run without a claim, and keep all others that have begun."""
+        if self._settings.stop_at_lease_end:
+            for held in self._pool.abandon(CLAIM_LOST):
+                del self._held[claim_of(held.kv)]
+        self._pool.interrupt_some(self._outages.is_exclusive, IN_DOUBT)
+        self._pool.kill_interrupted()
+        if not self._work_to_keep():
             self._pool.owner = None
-            self._pool.abandon("the session it ran under was lost")
+
+    def _work_to_keep(self) -> list[HeldJob]:
+        return [it for it in self._held.values() if it.run or it.started_unix_ms or it.recorded_s]
+
+    async def _take_over(self, previous: "WorkerSession") -> None:
+        """Go on with the jobs of a lost session, and end those that others have taken meanwhile."""
+        jobs = previous._work_to_keep()
+        reclaiming = reclaim(self._client, self._places, self._session.lease, jobs)
+        claims = await unless(self._shutdown.at_least(Urgency.STOP), reclaiming, {})
+        self._log.info("jobs claimed again", regained=len(claims), lost=len(jobs) - len(claims))
+        self._pool.owner, self._previous = self, None
+        running = set(self._pool.assigned)
+        for held in jobs:
+            if held in claims:
+                held.regain(claims[held])
+            self._held[claim_of(held.kv)] = held
+            self._taken += held.taken is not None
+        self._recorder.resume(jobs, self._spawn, self._runaways.add_children, self._check_lease)
+        for held in jobs:
+            if held not in running:
+                self._settle(held, held.verdict or PutBack())  # stale, if it was not regained
+            elif held in claims:
+                self._resume(held)
+        lost = [held for held in jobs if held in running and held not in claims]
+        for held in lost:  # all first, because a kill returns the neighbours
+            held.cancel_reason = CLAIM_LOST
+        for held in lost:
+            self._pool.give_up(held, CLAIM_LOST)
+        self._dispatcher.sweep_later()
+
+    def _resume(self, held: HeldJob) -> None:
+        """Tell the parts of this session of a job that is running."""
+        self._takes_queue_slot(held)
+        self._records.add_running(held)
+        if attempts.crashes(held.job):
+            self._dispatcher.suspects.admit(held, self._pool.slots)
+        if held.job.metered:
+            self._starts.add(held)
+        if held.job.is_staged:  # its pipeline may have stopped unheard
+            self._stops.check(held)
+
+    async def _check_lease(self) -> None:
+        """Return only if the lease stands, so that a claim which has ended is gone for good."""
+        is_ours = ops.leased(self._places.workers + self._name.encode(), "==", self._session.lease)
+        if not (await until_answered(partial(self._client.txn, [is_ours]))).succeeded:
+            self._spawn(_raise_lost())
+            await asyncio.Future()  # until the session ends its tasks
 
     async def _run(self, shutdown: Shutdown, registration: Registration) -> None:
         group, last_writes = asyncio.TaskGroup(), asyncio.timeout(None)
         try:
             async with last_writes, group:
                 self._group, self._registration, self._shutdown = group, registration, shutdown
+                if self._previous is not None:
+                    await self._take_over(self._previous)
                 self._pool.owner = self
                 tasks = [group.create_task(work) for work in self._background_work(registration)]
                 self._claimer.open(group)
@@ -427,6 +505,13 @@ class WorkerSession:
             is_fatal = held.attempt > held.job.attempts_max
             self._pool.report_loss(held, held.job.history[-1].number, LOST, is_fatal=is_fatal)
 
+    def _on_checked(self, jobs: Sequence[HeldJob]) -> None:
+        """Go on with jobs of pipelines; those that were regained have started already."""
+        for held in jobs:
+            if held.is_regained and held.cancel_reason is not None:
+                self._pool.cancel(held, held.cancel_reason)
+        self._queue_all([held for held in jobs if not held.is_regained])
+
     def _queue_all(self, jobs: Sequence[HeldJob]) -> None:
         self._queue(jobs)
         self._dispatcher.dispatch()
@@ -587,6 +672,7 @@ class WorkerSession:
         if isinstance(outcome, Failed) and is_crash:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
         if isinstance(outcome, Snoozed) and outcome.pause:
+            held.verdict = verdict
             self._spawn(self._pause_and_settle(held, outcome, verdict))
         else:
             self._settle(held, verdict)
@@ -680,6 +766,7 @@ class WorkerSession:
     def _settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict; the slot of the job is free from now on."""
         self._settling += 1
+        held.verdict = verdict
         if self._in_capped:
             self._in_capped.get(held.id.queue, set()).discard(held)
         if held.job.limits and held.started_unix_ms and self._claiming:
@@ -731,7 +818,7 @@ class WorkerSession:
     async def _shut_down(self, shutdown: Shutdown) -> None:
         """Stop claiming, let running jobs finish as the shutdown allows, and return the rest."""
         self._claiming = False
-        self._queue_all(self._stops.take_unchecked())  # which now returns them to the queue
+        self._on_checked(self._stops.take_unchecked())  # which now returns them to the queue
         self._queue_all(self._gatherer.take_all())  # likewise
         await self._claimer.stop()
         self._dispatcher.return_backlog()
@@ -759,6 +846,10 @@ class WorkerSession:
         while self._held:
             self._idle.clear()
             await self._idle.wait()
+
+
+async def _raise_lost() -> None:
+    raise SessionLost
 
 
 add_old_names(__name__)

@@ -277,6 +277,7 @@ def _snoozing(places: KeyLayout, worker: str, held: HeldJob, due_unix_ms: int) -
         unwoken = [ops.missing(keys.signals_named(name), prefix=True) for name in sleep.signals]
         unwoken += [] if sleep.knows_cancel else [ops.missing(keys.undo)]
         more = [keys.awaiting(sleep.jobs)]
+        version = 0 if held.is_regained else version  # nothing could nudge it between its claims
     unwoken.append(ops.version(held.kv.key, "<", version + 1))
     move = snooze(places, held.id, job, worker, held.token, held.attempt, due_unix_ms)
     return Move((*move.compare, *unwoken), (*move.ops, *more))

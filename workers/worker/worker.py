@@ -1,7 +1,8 @@
 """A worker: claims jobs, lets its child processes run them, and records the results.
 
 When its session is lost, the cluster has returned its jobs to the queue, and the worker starts
-again with a new session. This process never runs job functions; child processes do.
+again with a new session, which claims those again that nobody has taken. This process never runs
+job functions; child processes do.
 """
 
 import asyncio
@@ -178,14 +179,25 @@ class Worker:
         try:
             await self._pool.start()
             self._meet_application()
-            while self.shutdown.urgency is Urgency.NONE:
+            while self.shutdown.urgency < self._ending_urgency:
                 await self._work_one_session()
+            self._drop_work()
             if self.shutdown.urgency is not Urgency.NOW:
                 await self._pool.let_exit(self._settings.cleanup_s)
         finally:
+            self._drop_work()
             checking.cancel()
             await asyncio.wait((checking,))
             await self._pool.stop()
+
+    @property
+    def _ending_urgency(self) -> Urgency:
+        """When it needs no further session: a drain still finishes the jobs of a lost one."""
+        return Urgency.DRAIN if self._pool.owner is None else Urgency.STOP
+
+    def _drop_work(self) -> None:
+        self._pool.owner = None
+        self._pool.abandon("the session it ran under was lost")
 
     def _meet_application(self) -> None:
         """Use the space of the application, and log which job functions it has."""
@@ -294,7 +306,7 @@ class Worker:
 
     async def _unless_stopped(self, work: Coroutine[Any, Any, T]) -> T | None:
         """Return the result of `work`, or None if the worker is told to stop first."""
-        return await unless(self.shutdown.at_least(Urgency.DRAIN), work, None)
+        return await unless(self.shutdown.at_least(self._ending_urgency), work, None)
 
     def _obey(self, order: WorkerCommand) -> None:
         if order is WorkerCommand.DRAIN:

@@ -56,7 +56,7 @@ def play(most: int, history: tuple[str, ...]) -> None:
         if step == "lost unstarted":
             continue
         stored = attempts.started(job, claims, attempt, in_company=step == "lost in company")
-        assert attempts.current(stored, claims) == attempts.used(stored) == attempt
+        assert attempts.current(stored) == attempts.used(stored) == attempt
         if step == "returned":
             stored, claims = attempts.waiting_for(attempts.released(stored), attempt), 0
         elif step == "failed":

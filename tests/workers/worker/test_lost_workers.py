@@ -67,7 +67,9 @@ class Shop:
         return [self.starts.get_nowait() for _ in range(self.starts.qsize())]
 
     @asynccontextmanager
-    async def doomed(self, slots: int, *, short: bool = False, **more: Any) -> AsyncIterator[None]:
+    async def doomed(
+        self, slots: int, *, short: bool = False, **more: Any
+    ) -> AsyncIterator[Worker]:
         """Run a worker whose lease ends, without a last word, at the end of the block."""
         crew, timer = PoolSettings("inline:app", slots), WallTimer()
         pool = InlineChildPool(crew, timer, KitFunctions(self.app, timer), None)
@@ -76,7 +78,7 @@ class Shop:
         running = asyncio.create_task(worker.run())
         try:
             async with asyncio.timeout(60):
-                yield
+                yield worker
         finally:
             for session in self.cluster.sessions:
                 self.cluster.write(LeaseRevoke(session.lease))

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from structlog.testing import capture_logs
 
-from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
+from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.app.context import Context
 from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job
@@ -57,9 +57,10 @@ async def test_its_jobs_and_its_name_do_not_wait_for_the_old_lease() -> None:
             for session in cluster.sessions:
                 session.lost.set()
             # No time passes in the cluster, so the old lease does not expire.
-            assert await started.get() == 2
+            await settle(400)
             may_end.set()
             assert (await store.wait(job)).state is State.DONE
+            assert (started.empty(), worker.tally.sessions_lost) == (True, 1)
             worker.shutdown.request(Urgency.STOP)
             await running
     assert "another worker has this name; waiting for its end" not in {at["event"] for at in logs}
