@@ -14,6 +14,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
+from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.functions import (
     KnownFunctions,
     Wanted,
@@ -23,10 +24,11 @@ from coord.workers.jobs.functions import (
 )
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.queue_patterns import best_match
+from coord.workers.jobs.queue_patterns import is_served
 
 OLDEST_PEER = (0, 5)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
+_SLOTS = "slots="
 KINDS_MAX = 16  # kinds of left jobs in the first read of a queue
 ITEMS_MAX = 1000  # jobs read per kind
 
@@ -66,6 +68,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
         warnings: what is wrong with it now, for people.
         queue_patterns: the names and patterns of queues that it was given, in order; () if there
             is no pattern among them.
+        excluded_queues: the names and patterns of queues that it does not serve all the same.
+        failing: the job functions that keep failing on it.
     """
 
     name: str
@@ -86,6 +90,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     functions: str = ""
     warnings: tuple[str, ...] = ()
     queue_patterns: tuple[str, ...] = ()
+    excluded_queues: tuple[str, ...] = ()
+    failing: tuple[str, ...] = ()
 
     @property
     def given_queues(self) -> tuple[str, ...]:
@@ -106,7 +112,7 @@ class WorkerEntry(msgspec.Struct, frozen=True):
 
     def runs(self, queue: str) -> bool:
         """Tell whether it runs the jobs of a queue, also if that has none so far."""
-        return best_match(self.given_queues, queue) is not None
+        return is_served(self.given_queues, self.excluded_queues, queue)
 
 
 class WorkerCommand(Enum):
@@ -132,11 +138,31 @@ async def send_command(
     Returns:
         The revision of the order, or 0 if there is no such living worker; then nothing was written.
     """
+    return await _send(client, places, worker, order.value)
+
+
+async def send_slots(client: KeyStore, places: KeyLayout, worker: str, slots: int) -> int:
+    """Tell a worker how many jobs to run at a time from now on; see `send_command`.
+
+    Raises:
+        Refused: a worker of an older format level is running.
+    """
+    await FormatLevel(client, places).require(2, "changing the slots of a worker")
+    return await _send(client, places, worker, f"{_SLOTS}{slots}")
+
+
+def read_slots(value: bytes) -> int:
+    """Return the number in an order of `send_slots`; 0 for any other value."""
+    found = re.fullmatch(rf"{_SLOTS}([0-9]{{1,9}})", value.decode(errors="replace"))
+    return int(found[1]) if found else 0
+
+
+async def _send(client: KeyStore, places: KeyLayout, worker: str, order: str) -> int:
     key = places.workers + worker.encode()
     while entry := only(await client.get(key)):
         reply = await client.txn(
             [ops.leased(key, "==", entry.lease)],
-            [ops.put(places.order(worker), order.value, lease=entry.lease)],
+            [ops.put(places.order(worker), order, lease=entry.lease)],
         )
         if reply.succeeded:
             return reply.revision

@@ -17,7 +17,7 @@ from coord.workers.jobs.option_types import OptionChanges
 from coord.workers.jobs.options import STORED, resolve_options
 
 DELIVERY_ATTEMPTS = 25  # with the default backoff, more than two hours
-_OPTIONS = ("queue", "priority", *STORED)
+_OPTIONS = ("queue", "priority", "retry_for_ms", *STORED)
 
 
 class EventHandlers(Registry):
@@ -52,7 +52,9 @@ class EventHandlers(Registry):
         names = (only,) if isinstance(only, str) else tuple(only)
         if not names or not all(isinstance(each, str) for each in names):
             raise Misuse(f"only {only!r:.100}: names or patterns", ErrorCode.INVALID_OPTION)
-        given: dict[str, Any] = {"attempts_max": DELIVERY_ATTEMPTS} | resolve_options(options)
+        given = resolve_options(options)
+        if not given.get("retry_for_ms"):
+            given.setdefault("attempts_max", DELIVERY_ATTEMPTS)
         if others := [alias_of(each) or each for each in given if each not in _OPTIONS]:
             raise Misuse(f"an event handler cannot have {others[0]}", ErrorCode.INVALID_OPTION)
 

@@ -22,6 +22,9 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
     """Cancel a job; see `JobStore.cancel`."""
     for _ in range(TRIES_MAX):
         found = await find_surely(site, job_id)
+        if found.ending is not None and found.ending.moved_to:
+            job_id = JobId.parse(found.ending.moved_to)
+            continue
         if found.state in ENDED:
             return found.state
         if found.job is not None and found.job.is_durable and not now:

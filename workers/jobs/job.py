@@ -326,6 +326,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
             `result_msgpack` is then NOT_INLINE.
         unconsumed_signals: the names of the signals that a durable function has left, up to 100.
         skipped: why it has raised `Skip`; "" if it has not.
+        moved_to: the id under which the job goes on, in another queue or with another priority.
     """
 
     state: State
@@ -350,11 +351,12 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     pages: tuple[int, ...] = ()
     unconsumed_signals: tuple[str, ...] = ()
     skipped: str = ""
+    moved_to: Annotated[str, Since(2)] = ""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
         shown = msgspec.structs.asdict(self)
-        del shown["result_msgpack"], shown["pages"]
+        del shown["result_msgpack"], shown["pages"], shown["moved_to"]
         shown.update(
             state=self.state.value,
             result=plain_result(self),

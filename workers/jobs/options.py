@@ -5,6 +5,7 @@ and `make api` writes `option_types.py` and the table in the docs. An option tha
 also a field of the two stored forms, `Job` and a pipeline's `Call`, and is copied there by name.
 """
 
+import math
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import cached_property, partial
@@ -29,7 +30,7 @@ from coord.workers.jobs.checks import (
     check_whole,
 )
 from coord.workers.jobs.headers import check_headers
-from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, rank
+from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, rank, wait_ms
 from coord.workers.jobs.names import check_group, check_name
 from coord.workers.jobs.new_job import WhenTaken, check_debounce
 from coord.workers.jobs.order import (
@@ -151,6 +152,20 @@ def _check_unique(unique: object) -> None:
         raise Misuse(f"unique {unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
 
 
+def _attempts_for(window_ms: int, backoff: Backoff) -> int:
+    """Return after how many attempts the waits add up to a time, even if each is the shortest."""
+    count, last_ms = 1, -1
+    while window_ms > 0 and (each_ms := wait_ms(backoff, count, lambda: 1.0)) > last_ms:
+        count, window_ms, last_ms = count + 1, window_ms - each_ms, each_ms
+    if window_ms > 0:  # the waits grow no more
+        is_endless = backoff.factor < 1 or not last_ms
+        count += ATTEMPTS_MAX if is_endless else math.ceil(window_ms / last_ms)
+    if count > ATTEMPTS_MAX:
+        detail = f"retry_for needs more than {ATTEMPTS_MAX} attempts; give the backoff longer waits"
+        raise Misuse(f"{detail}, or less jitter", ErrorCode.INVALID_OPTION)
+    return count
+
+
 @attrs.frozen(kw_only=True)
 class JobOptions:
     """The options of a job. A duration of 0 means none."""
@@ -195,6 +210,14 @@ class JobOptions:
             "1 s, doubled each time, at most 10 min, 20 % random",
             check=check_backoff,
             from_dict=Backoff,
+        ),
+    )
+    retry_for_ms: int = field(
+        default=0,
+        metadata=_row(
+            "Time for which a failing job is retried at least; it sets max_attempts.",
+            "as long as max_attempts takes",
+            "--retry-for",
         ),
     )
     soft_limit_ms: int = field(
@@ -274,6 +297,8 @@ class JobOptions:
             raise Misuse("soft_limit is greater than hard_limit", ErrorCode.INVALID_OPTION)
         if self.at is not None and self.delay_ms:
             raise Misuse("delay and at are mutually exclusive", ErrorCode.INVALID_OPTION)
+        if self.retry_for_ms:
+            object.__setattr__(self, "attempts_max", _attempts_for(self.retry_for_ms, self.backoff))
 
     def changed(self, changes: Mapping[str, object]) -> "JobOptions":
         """Return these options with some of them changed, which may have either spelling.
@@ -282,7 +307,15 @@ class JobOptions:
             Misuse: an option does not exist, or its value is invalid.
         """
         values = dict(zip(OPTIONS, _all_values(self), strict=True))
-        return JobOptions(**values | resolve_options(changes))
+        given = resolve_options(changes)
+        if self.retry_for_ms and given.keys() & {"attempts_max", "retry_for_ms"}:
+            del values["attempts_max"], values["retry_for_ms"]  # either replaces both
+        changed = JobOptions(**values | given)
+        if changed.attempts_max != given.get("attempts_max", changed.attempts_max):
+            raise Misuse(
+                "retry_for and max_attempts are mutually exclusive", ErrorCode.INVALID_OPTION
+            )
+        return changed
 
     @cached_property
     def job_template(self) -> Job:

@@ -49,6 +49,11 @@ def best_match(entries: Iterable[str], queue: str) -> str | None:
     return best
 
 
+def is_served(entries: Sequence[str], excluded: Sequence[str], queue: str) -> bool:
+    """Tell whether a queue fits one of `entries` better than any of `excluded`."""
+    return best_match((*entries, *excluded), queue) in entries
+
+
 def prefix_of(places: KeyLayout, entry: str) -> bytes:
     """Return the prefix of all keys of a queue, or of all queues that fit a pattern."""
     return places.queues + entry[:-1].encode() if is_pattern(entry) else places.queue(entry).prefix

@@ -19,6 +19,7 @@ from coord.workers.jobs import (
     enqueue,
     listing,
     lookup,
+    moves,
     purge,
     queues,
     signals,
@@ -131,7 +132,10 @@ class JobStore:
 
     async def find(self, job_id: JobId | str) -> JobStatus | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
-        return await lookup.find(self.site, _parsed(job_id))
+        found = await lookup.find(self.site, _parsed(job_id))
+        if found is not None and found.ending is not None and found.ending.moved_to:
+            return await self.find(found.ending.moved_to)
+        return found
 
     async def wait(self, job_id: JobId | str) -> JobOutcome:
         """Wait until a job has ended, with a watch, and return its ending.
@@ -142,7 +146,10 @@ class JobStore:
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored, so nobody can wait for it.
         """
-        job_id = _parsed(job_id)
+        ending = await self._wait(_parsed(job_id))
+        return await self.wait(ending.moved_to) if ending.moved_to else ending
+
+    async def _wait(self, job_id: JobId) -> JobOutcome:
         shared = self._waits(job_id.queue)
         with shared.counted() as waiters:
             if waiters > ALONE_MAX:
@@ -201,6 +208,27 @@ class JobStore:
             UnknownJob: the job is unknown, or no longer known.
         """
         return await cancellation.cancel(self.site, _parsed(job_id), reason, now, by)
+
+    @recorded("job")
+    async def move(
+        self,
+        job_id: JobId | str,
+        *,
+        queue: str | None = None,
+        priority: int | None = None,
+        by: str = "",
+    ) -> JobId:
+        """Give a waiting job another queue or priority, and return its new id.
+
+        It keeps its age, attempts, due time and unique key. `find`, `wait`, `endings` and `cancel`
+        follow the old id for as long as a result would be kept. For `by`, see `cancel`.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+            Refused: nothing was done, because the job does not wait, or its id is part of other
+                work: a group, pipeline, schedule, durable function, order key or debounced key.
+        """
+        return await moves.move(self.site, _parsed(job_id), queue, priority)
 
     @recorded("job")
     async def wake(self, job_id: JobId | str, *, by: str = "") -> State:

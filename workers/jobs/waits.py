@@ -345,22 +345,20 @@ async def collect(
     results: list[Told] = []
     wakeup = asyncio.Event()
 
-    def take(number: int, ended: asyncio.Future[JobOutcome]) -> None:
-        if not ended.cancelled():
-            error = ended.exception()
-            assert error is None or isinstance(error, CoordError), error
-            results.append((number, error or ended.result()))
-            wakeup.set()
+    stack = ExitStack()
+
+    def expect(ids: list[JobId], numbers: list[int]) -> None:
+        mine = waits(ids[0].queue).expecting(ids)
+        for number, future in zip(numbers, stack.enter_context(mine), strict=True):
+            future.add_done_callback(partial(_take, results, wakeup, number))
 
     by_queue: defaultdict[str, list[int]] = defaultdict(list)
     for number, job_id in enumerate(job_ids):
         by_queue[job_id.queue].append(number)
     open_numbers = set(range(len(job_ids)))
-    with ExitStack() as stack:
-        for queue, numbers in by_queue.items():
-            mine = waits(queue).expecting([job_ids[number] for number in numbers])
-            for number, future in zip(numbers, stack.enter_context(mine), strict=True):
-                future.add_done_callback(partial(take, number))
+    with stack:
+        for numbers in by_queue.values():
+            expect([job_ids[number] for number in numbers], numbers)
         while open_numbers:
             try:
                 async with asyncio.timeout_at(until_s):
@@ -373,10 +371,24 @@ async def collect(
             for number, end in some:
                 if isinstance(end, CoordError) and not isinstance(end, Refused | NotKept):
                     raise end  # not about a single job: the cluster cannot be asked
-                open_numbers.discard(number)
-            yield some
+                if isinstance(end, JobOutcome) and end.moved_to:
+                    expect([JobId.parse(end.moved_to)], [number])
+                else:
+                    open_numbers.discard(number)
+            if some := [each for each in some if each[0] not in open_numbers]:
+                yield some
         if open_numbers:
             yield [(number, _late(job_ids[number], timeout_s)) for number in sorted(open_numbers)]
+
+
+def _take(
+    results: list[Told], wakeup: asyncio.Event, number: int, ended: asyncio.Future[JobOutcome]
+) -> None:
+    if not ended.cancelled():
+        error = ended.exception()
+        assert error is None or isinstance(error, CoordError), error
+        results.append((number, error or ended.result()))
+        wakeup.set()
 
 
 def _late(job_id: JobId, timeout_s: float | None) -> TimeoutError:

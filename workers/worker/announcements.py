@@ -74,8 +74,9 @@ class Announcements:
 
     def _stall(self, queue: str) -> None:
         """Note that the steward admits no jobs of a queue until it hears of a worker with room."""
-        self._stalled[queue] = None
-        self._on_news()
+        if self._settings.serves(queue):
+            self._stalled[queue] = None
+            self._on_news()
 
     def on_room(self, is_next: Callable[[str], bool] | None) -> None:
         """Note a change of room; `is_next` tells whose ready jobs would be claimed, if anyone's."""
@@ -130,6 +131,8 @@ class Announcements:
                         self._on_left(found, kv.mod_revision)
 
     def _on_left(self, queue: str, revision: int) -> None:
+        if not self._settings.serves(queue):
+            return
         self._heard[queue] = max(revision, self._heard.get(queue, 0))
         if queue not in self.left and self._group is not None:
             self.left[queue] = self._make_left(queue)

@@ -17,6 +17,7 @@ from operator import attrgetter
 from typing import Protocol
 
 import structlog
+from attrs import evolve
 
 from coord.old_names.renamed import add_old_names
 from coord.process.usage import resident_bytes
@@ -48,7 +49,7 @@ from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, WORKER_STOPPED, Answer, HeldJob
 from coord.workers.worker.launcher import Launcher
-from coord.workers.worker.settings import PoolSettings
+from coord.workers.worker.settings import SLOTS_MAX, PoolSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
 AHEAD_IN_CHILD_MAX = 128
@@ -175,7 +176,7 @@ class ChildPool:
         """The calls of batch functions that were given to children and are not answered."""
         self.has_few_processes = False
         """Whether a job may find a free slot, but no process."""
-        self._has_concurrent_functions = False
+        self._has_sequential_functions = self._has_concurrent_functions = False
         self.app_path = settings.app
         self.slots = settings.slots
         self._failed_starts: dict[bool, str] = {}
@@ -263,6 +264,31 @@ class ChildPool:
         self._launcher.reload()
         for child in list(self._children):
             self._retire(child)
+
+    def resize(self, slots: int) -> None:
+        """Run so many jobs at a time from now on; running ones are not disturbed."""
+        has_grown = slots > self.slots
+        self._settings = evolve(self._settings, slots=min(slots, SLOTS_MAX))
+        self.slots, self._processes = self._settings.slots, self._settings.process_count
+        self._note_kinds()
+        self._drop_spare_children()
+        if has_grown and "thread" in self.functions.values():  # its threads are limited
+            for child in [each for each in self._children if each.concurrent and each.is_ready]:
+                self._retire(child)
+        for _ in range(self._missing(concurrent=False) if self._has_sequential_functions else 0):
+            self._spawn_child(concurrent=False)
+        self._notify_capacity()
+
+    def _note_kinds(self) -> None:
+        kinds = {kind == IN_CHILD for kind in self.functions.values()} or {True}
+        self._has_sequential_functions = True in kinds
+        self._has_concurrent_functions = False in kinds
+        self.has_few_processes = True in kinds and self._processes < self.slots
+
+    def _drop_spare_children(self) -> None:
+        busy_first = sorted(self._sequential(), key=lambda it: (not it.assigned, it.index))
+        for child in busy_first[self._processes :]:
+            child.retire()
 
     @property
     def pids(self) -> tuple[int, ...]:
@@ -421,7 +447,8 @@ class ChildPool:
             for held in jobs:
                 if held.started_unix_ms and child.assigned.get(held.run) is held:
                     child.doomed.setdefault(held, "it did not stop, and was killed")
-            if child.is_spoiled or any(held in child.doomed for held in jobs):
+            is_exiting = child.retiring and not child.assigned
+            if child.is_spoiled or is_exiting or any(held in child.doomed for held in jobs):
                 self._kill_doomed(child, type(child).kill)
 
     def announce_stop(self) -> None:
@@ -702,22 +729,21 @@ class ChildPool:
         self.application = child.application
         if self.application.parameters != self.known.functions:
             self.known = KnownFunctions(functions=self.application.parameters)
-        kinds = {kind == IN_CHILD for kind in self.functions.values()} or {True}
-        self.has_few_processes = True in kinds and self._processes < self._settings.slots
-        self._has_concurrent_functions = False in kinds
+        self._note_kinds()
         if first:
-            child.concurrent = True not in kinds
+            child.concurrent = not self._has_sequential_functions
         child.begin(self._begin(child.concurrent))
         self._check_memory(child.application.rss_bytes)
         if self._reports:
             self._send_reports()
         if first:
             self._is_loaded.set()
-            sequences = self._processes if True in kinds else 0
+            sequences = self._processes if self._has_sequential_functions else 0
             missing = [False] * (sequences - (not child.concurrent))
-            missing += [True] * (False in kinds and not child.concurrent)
+            missing += [True] * (self._has_concurrent_functions and not child.concurrent)
             for concurrent in missing:
                 self._spawn_child(concurrent)
+        self._drop_spare_children()  # it may have been starting when the pool shrank
         self._notify_capacity()
 
     def on_answered(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
@@ -741,7 +767,10 @@ class ChildPool:
             elif type(outcome) is Stopped:
                 child.is_spoiled |= outcome.replace
         self._pace.record_all(answers)
-        if child.is_spoiled or outdated or (self._limit_reached(child) and not child.assigned):
+        # An interrupted job may have left a transaction open, which ends with its process.
+        is_unclean = child in self._interrupted and any(held.is_interrupted for held, _ in answers)
+        is_used_up = self._limit_reached(child) and not child.assigned
+        if child.is_spoiled or is_unclean or is_used_up or outdated:
             self._retire(child)
         elif self._settings.child_memory_bytes_max and not child.retiring:
             held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
@@ -829,7 +858,7 @@ class ChildPool:
             # A new child that dies without a job has a cause that will also end the next one.
             is_hopeless = not (child.ended or jobs or child.killed_for)
             delay_s = RESTART_S if child.functions is None or is_hopeless else 0.0
-            if not self._has_replacement(child):
+            if self._missing(concurrent=child.concurrent) > 0:
                 self._spawn_child(child.concurrent, delay_s)
 
     def _return(self, given: Sequence[HeldJob]) -> None:
@@ -872,12 +901,10 @@ class ChildPool:
             child.retire()
             self._spawn_child(child.concurrent)
 
-    def _has_replacement(self, child: ChildProcess) -> bool:
-        """Whether there are enough other children, including those being started."""
-        alike = [each for each in self._children if each.concurrent == child.concurrent]
-        living = len([each for each in alike if not each.retiring])
-        wanted = 1 if child.concurrent else self._processes
-        return living + self._starting(child.concurrent) >= wanted
+    def _missing(self, *, concurrent: bool) -> int:
+        """Return how many children of a kind are lacking, beside those being started."""
+        living = [it for it in self._children if it.concurrent == concurrent and not it.retiring]
+        return (1 if concurrent else self._processes) - len(living) - self._starting(concurrent)
 
     def _starting(self, concurrent: bool) -> int:
         return len([task for task in self._tasks if task.get_name() == _task_name(concurrent)])

@@ -7,6 +7,7 @@ empty queue costs a worker nothing, and a waiting worker costs the cluster no wr
 
 import asyncio
 from collections.abc import Collection, Mapping
+from functools import partial
 from itertools import islice
 from typing import Protocol
 
@@ -78,6 +79,10 @@ class ClaimerOwner(Protocol):
 
     def room_for_left(self) -> int:
         """Return how many jobs left by other workers may be claimed."""
+        ...
+
+    def wants_left(self, queue: str, name: str) -> bool:
+        """Tell whether to claim the jobs of a function that other workers have left."""
         ...
 
     def room_by_queue(self) -> Mapping[str, int]:
@@ -243,6 +248,8 @@ class JobClaimer:
         lefts, unread = self._announcements.left, islice(self._announcements.unread, 1)
         releasing = (it for it, left in lefts.items() if left.has_released and most.get(it, 1) > 0)
         ranks = min((self._rank(each) + 1 for each in (*releasing, *unread)), default=0)
+        if self._settings.excluded_queues:  # they are the last rank, which is never asked for
+            ranks = ranks or len(self._sources.ranks) - 1
         return Demand(room, ranks, tuple(bounds[:CLAIM_SOURCES_MAX]))
 
     def _capped(self, queue: str, most: Mapping[str, int]) -> int:
@@ -360,13 +367,19 @@ class JobClaimer:
             self._client, self._session, self._places, queue, self._settings.name,
             known=lambda: self._owner.known, room=room, expected=self._expected,
             is_outranked=lambda: self._is_outranked(queue), on_drained=self.update_soon,
+            wants=partial(self._owner.wants_left, queue),
         )  # fmt: skip
 
     def _taken(self, kv: KeyValue, wanted: Wanted, entry: bytes) -> None:
         self._pass_on(self._queue_of(kv), Fetched([kv], {}, (wanted, entry)))
 
 
+def _starts(entries: Collection[str]) -> tuple[bytes, ...]:
+    return tuple((each[:-1] if is_pattern(each) else f"{each}/").encode() for each in entries)
+
+
 def _sources_of(settings: WorkerSettings) -> Sources:
-    starts = [(each[:-1] if is_pattern(each) else f"{each}/").encode() for each in settings.queues]
-    ranks = (tuple(starts),) if settings.fair else tuple((each,) for each in starts)
+    starts, excluded = _starts(settings.queues), _starts(settings.excluded_queues)
+    ranks = (starts,) if settings.fair else tuple((each,) for each in starts)
+    ranks += (excluded,) if excluded else ()
     return Sources(settings.places.queues, ranks, b"ready/", b"shut/", settings.places.cancels)

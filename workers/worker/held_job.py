@@ -64,6 +64,7 @@ class HeldJob:
         is_interrupted: whether it was interrupted for a reason that is not its own.
         interruption: that reason.
         verdict: what is to become of it, once that is decided.
+        is_probe: whether it is to show that its function works again; see `circuit_breaker`.
         is_regained: whether its claim was lost with a lease, and made again; see `reclaim`.
         is_overdue: whether it was interrupted at its total limit.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
@@ -104,6 +105,7 @@ class HeldJob:
     interruption: str = WORKER_STOPPED
     verdict: "Verdict | None" = None
     is_regained: bool = False
+    is_probe: bool = False
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.

@@ -23,7 +23,13 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.losses import mark_recording, prune_tombstones, tombstone
 from coord.workers.jobs.stored_fields import NEWEST_LEVEL
 from coord.workers.worker.outage_log import warn
-from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
+from coord.workers.worker_registry import (
+    WorkerCommand,
+    WorkerEntry,
+    read_command,
+    read_entry,
+    read_slots,
+)
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
 
@@ -43,6 +49,7 @@ class Registration:
         known: Callable[[], KnownFunctions] = KnownFunctions,
         application: str = "",
         format_level: int = NEWEST_LEVEL,
+        resize: Callable[[int], None] | None = None,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -55,7 +62,9 @@ class Registration:
             known: returns the job functions that the worker knows.
             application: the name under which they stay published after its end; "" for none.
             format_level: the highest format level that it announces.
+            resize: called with each number of slots that is ordered.
         """
+        self._resize = resize
         self._format_level = format_level
         self._client = client
         self._session = session
@@ -234,6 +243,8 @@ class Registration:
         log.info("ordered", worker=self._name, order=value.decode(errors="replace"))
         if order is not None:
             self._obey(order)
+        elif self._resize is not None and (slots := read_slots(value)):
+            self._resize(slots)
         await self._client.txn(success=[ops.delete(self._order)])
 
 

@@ -42,7 +42,7 @@ from coord.workers.child_protocol import (
 from coord.workers.flows.recorder import Recorder
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs import attempts
-from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.functions import KnownFunctions, wanted_by
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.losses import trusts_records, without_tombstone
 from coord.workers.jobs.states import State
@@ -52,11 +52,13 @@ from coord.workers.limits.pauses import pause_limit
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.canceller import Canceller
 from coord.workers.worker.child_pool import ChildPool, RunTimes
+from coord.workers.worker.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claim_records import ClaimRecords
 from coord.workers.worker.claimer import Fetched, JobClaimer
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.dispatcher import Dispatcher
 from coord.workers.worker.elections import Elections
+from coord.workers.worker.exit_rules import ExitRules
 from coord.workers.worker.gatherer import Gatherer
 from coord.workers.worker.grace_period import wait_for_jobs
 from coord.workers.worker.held_job import (
@@ -67,6 +69,7 @@ from coord.workers.worker.held_job import (
     Draw,
     End,
     HeldJob,
+    Leave,
     PutBack,
     RetryLater,
     Settled,
@@ -192,6 +195,8 @@ class WorkerSession:
             recorder=self._recorder,
             abort=self._abort,
         )
+        self.breaker = CircuitBreaker(client, places, settings.name, self._on_circuit_change)
+        self._exit_rules = ExitRules(settings, tally, self._held)
         self._outages = OutageGuard(client, session, settings, pool, timer)
         self._shutdown = Shutdown()
         self._elections = Elections(client, session, settings, pool, timer)
@@ -355,6 +360,8 @@ class WorkerSession:
         yield self._records.scan()
         yield self._outages.run(self.on_capacity)
         yield self._outages.follow_rules()
+        yield self.breaker.run()
+        yield self._exit_rules.run(self._shutdown)
         yield self._fail_when_lost()
         yield self._elections.run_for_steward()
         yield self._elections.run_for_waker()
@@ -408,25 +415,38 @@ class WorkerSession:
         """
         if not self._claiming or not self._pool.is_ready or self.is_in_doubt:
             return 0
-        ahead = self._run_times.ahead(self._settings.crew.slots)
+        ahead = self._run_times.ahead(self._pool.slots)
         if self._is_recording:
-            ahead = min(ahead, AHEAD_OF_RECORDS * self._settings.crew.slots)
+            ahead = min(ahead, AHEAD_OF_RECORDS * self._pool.slots)
         free, waiting = self._free_slots - self._kept.count, len(self._dispatcher.backlog)
         if self._kept.count or self._pool.is_stalled or not has_backlog:
             ahead = 0
         is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not ahead:
             return 0
-        return self._pool.claimable(free + ahead, waiting)
+        return min(self._pool.claimable(free + ahead, waiting), self._exit_rules.room)
 
     def room_by_queue(self) -> Mapping[str, int]:
-        """Return the free slots of the queues that have their own."""
+        """Return the free slots of the queues that have their own, or are given a rest."""
         slots = self._settings.queue_slots
-        return {queue: slots[queue] - len(jobs) for queue, jobs in self._in_capped.items()}
+        room = {queue: slots[queue] - len(jobs) for queue, jobs in self._in_capped.items()}
+        return room | dict.fromkeys(self.breaker.resting_queues, 0)
+
+    def wants_left(self, queue: str, name: str) -> bool:
+        """Tell whether to claim the jobs of a function that other workers have left."""
+        return self.breaker.wants(queue, name)
 
     def room_in_calls(self) -> Mapping[str, int]:
         """Return how many jobs of some queues may be claimed for one free slot."""
-        return {} if self._dispatcher.backlog else self._gatherer.missing_by_queue()
+        missing = {} if self._dispatcher.backlog else self._gatherer.missing_by_queue()
+        return {queue: min(count, self._exit_rules.room) for queue, count in missing.items()}
+
+    def _on_circuit_change(self) -> None:
+        for held in list(self._dispatcher.backlog):  # they were claimed while failing was quick
+            if not (held.is_probe or self.breaker.wants(held.id.queue, held.job.name)):
+                self._dispatcher.remove(held)
+                self._queue([held])
+        self._claimer.update_soon()
 
     def on_drained(self) -> None:
         """Start the batches that have waited for more jobs."""
@@ -536,6 +556,8 @@ class WorkerSession:
                     verdicts.append((held, PutBack()))
                 elif fault:
                     self._refuse(held, fault)
+                elif self.breaker.circuits and (why := self.breaker.refusal(held)):
+                    verdicts.append((held, Leave(wanted_by(held.job, why=why))))
                 elif self._in_capped and not self._takes_queue_slot(held):
                     verdicts.append((held, PutBack()))  # claimed before its slots were taken
                 else:
@@ -582,16 +604,16 @@ class WorkerSession:
             or not (self._claiming and self._pool.is_ready)
         ):
             return 0
-        slots = self._settings.crew.slots
+        slots = self._pool.slots
         room = slots + self._run_times.ahead(slots) - self._taken
         if self._pool.has_few_processes:
             waiting = self._taken and sum(bool(held.taken) for held in self._dispatcher.backlog)
             room = self._pool.claimable(room, waiting)
-        return room + self._gatherer.room_for_left
+        return min(room + self._gatherer.room_for_left, self._exit_rules.room)
 
     @property
     def _free_slots(self) -> int:
-        free = self._settings.crew.slots - len(self._held) + self._settling + self._gatherer.filling
+        free = self._pool.slots - len(self._held) + self._settling + self._gatherer.filling
         free += min(len(self._dispatcher.suspects.waiting), SUSPECTS_MAX)
         for call in self._pool.calls:
             free += len(call.members) - 1
@@ -628,6 +650,8 @@ class WorkerSession:
         for held, outcome in answers:
             if isinstance(outcome, Finished):
                 finished.append(held)
+                if self.breaker.circuits:
+                    self.breaker.on_success(held)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
                 self._settle(held, judge(held, outcome, self._name, now_unix_ms, self._draw))
@@ -661,6 +685,9 @@ class WorkerSession:
         held.reported_by = outcome.reported_by if isinstance(outcome, Failed) else frozenset()
         if isinstance(outcome, Snoozed):
             held.record_output(outcome, self._name, now_unix_ms)
+            self.breaker.on_success(held)
+        elif isinstance(outcome, Failed) and _may_be_our_fault(held, outcome):
+            self.breaker.on_failure(held)
         if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
             self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
         if held.flow is not None and held.flow.left.cancelled is not None:
@@ -737,6 +764,7 @@ class WorkerSession:
             self._forget(jobs)
             self._report(jobs, verdict, how)
         self._claimer.update_soon()
+        self._exit_rules.on_settled()
         if not self._held:
             self._idle.set()
 
@@ -846,6 +874,12 @@ class WorkerSession:
         while self._held:
             self._idle.clear()
             await self._idle.wait()
+
+
+def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:
+    """Tell whether neither the job nor anybody else has chosen to end an attempt like this."""
+    is_called_off = held.is_interrupted or held.cancel_reason is not None
+    return failure.again and failure.after_ms < 0 and not is_called_off
 
 
 async def _raise_lost() -> None:

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 from attrs import field, frozen
 from attrs.validators import and_, ge, le, matches_re
 
-from coord.aliases import ALIAS, Duration, aliased
+from coord.aliases import ALIAS, Duration, aliased, seconds
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.queue_patterns import best_match, check_queue_or_pattern
+from coord.workers.jobs.queue_patterns import check_queue_or_pattern, is_pattern, is_served
 from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL
 
 _OWN_GROUPS = Path("/proc/self/cgroup")
@@ -138,12 +138,24 @@ def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
         raise ValueError(f"1 to {QUEUES_MAX} queues or patterns, each named once")
 
 
+def _excluded(instance: "WorkerSettings", attribute: object, value: tuple[str, ...]) -> None:
+    _names(instance, attribute, (*instance.queues, *value))
+    starts = tuple(each[:-1] for each in instance.queues if is_pattern(each))
+    for each in value:
+        if not each.startswith(starts):
+            raise ValueError(f"{each!r} is excluded, but fits none of its patterns, such as '*'")
+
+
 def _queue_slots(instance: "WorkerSettings", attribute: object, value: Mapping[str, int]) -> None:
     for queue, slots in value.items():
-        if not best_match(instance.queues, check_name("queue", queue)):
+        if not instance.serves(check_name("queue", queue)):
             raise ValueError(f"slots for the queue {queue!r}, which this worker does not serve")
         if type(slots) is not int or slots < 1:
             raise ValueError(f"the queue {queue!r} needs at least one slot, not {slots!r}")
+
+
+def _idle_seconds(value: Duration) -> float:
+    return seconds("max_idle", value)
 
 
 def _name(instance: object, attribute: object, value: str) -> None:
@@ -191,6 +203,10 @@ class WorkerSettings(_WorkerSettingsAliases):
         queue_slots: how many jobs of a queue it holds at most, by the name of the queue.
         format_level: the highest format level that it announces. A lower one keeps its space
             readable for the release of that level.
+        excluded_queues: names or patterns of queues that it does not serve, although they fit a
+            pattern of `queues`. Among all of both, the longest match decides.
+        max_jobs: it exits after so many attempts; 0 for never.
+        max_idle: it exits once it has had no job for so long; 0 for never.
     """
 
     name: str = field(validator=_name)
@@ -208,3 +224,10 @@ class WorkerSettings(_WorkerSettingsAliases):
     stop_at_lease_end: bool = False
     queue_slots: Mapping[str, int] = field(factory=dict, validator=_queue_slots, hash=False)
     format_level: int = field(default=NEWEST_LEVEL, validator=[ge(OLDEST_LEVEL), le(NEWEST_LEVEL)])
+    excluded_queues: tuple[str, ...] = field(default=(), validator=_excluded)
+    max_jobs: int = field(default=0, validator=ge(0))
+    max_idle: float = field(default=0.0, converter=_idle_seconds, validator=ge(0))
+
+    def serves(self, queue: str) -> bool:
+        """Tell whether the worker takes the jobs of a queue."""
+        return is_served(self.queues, self.excluded_queues, queue)

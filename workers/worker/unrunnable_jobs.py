@@ -124,6 +124,7 @@ class LeftJobs:
         opening: Listen | None = None,
         is_outranked: Callable[[], bool] = bool,
         on_drained: Callable[[], object] = int,
+        wants: Callable[[str], bool] = lambda _: True,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -140,6 +141,7 @@ class LeftJobs:
             opening: waits until those conditions may hold.
             is_outranked: tells whether released jobs must wait for those of an earlier queue.
             on_drained: called when `has_released` has become false.
+            wants: tells whether to claim the jobs of a function now, although it can run them.
         """
         self._client = client
         self._session = session
@@ -154,6 +156,7 @@ class LeftJobs:
         """Which jobs may start for as long as the guards hold."""
         self._is_outranked = is_outranked
         self._on_drained = on_drained
+        self._wants = wants
         self.has_released = False
         """Whether the last claim of released jobs has found some, so that there may be more."""
         self._known = known
@@ -225,7 +228,8 @@ class LeftJobs:
         claimer = Claimer(self._client, self._session, at.left(kind), taken, lambda: self._guards)
 
         def room() -> int:
-            return 0 if wanted is RELEASED and self._is_outranked() else self._room()
+            waits = self._is_outranked() if wanted is RELEASED else not self._wants(wanted.name)
+            return 0 if waits else self._room()
 
         def entering() -> list[TxnOp]:
             self._drained(wanted)

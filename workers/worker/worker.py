@@ -26,7 +26,7 @@ from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.queue_patterns import best_match, is_pattern
+from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.clock_check import ClockCheck
@@ -139,7 +139,7 @@ class Worker:
             pid=os.getpid(),
             version=VERSION,
             queues=named if session is None else session.claimer.queues,
-            slots=settings.crew.slots,
+            slots=self._pool.slots,
             tags=settings.tags,
             started_unix_ms=self._started_unix_ms,
             ending="" if urgency is Urgency.NONE else urgency.name.lower(),
@@ -153,8 +153,10 @@ class Worker:
             failed=tally.failed,
             clock_ahead_ms=self._clock.ahead_ms,
             functions=self._pool.known.hash,
-            warnings=tuple(self._pool.warnings),
+            warnings=(*self._pool.warnings, *(session.breaker.warnings if session else ())),
             queue_patterns=() if named == settings.queues else settings.queues,
+            excluded_queues=settings.excluded_queues,
+            failing=session.breaker.failing if session else (),
         )
 
     @property
@@ -205,10 +207,8 @@ class Worker:
         if self._settings.places is PLACES_OF_APP:
             places = KeyLayout(application.space) if application.space else KeyLayout()
             self._settings = evolve(self._settings, places=places)
-        own = self._settings.queues
-        self._to_tell = {
-            name: at for name, at in application.queues.items() if not best_match(own, at)
-        }
+        serves = self._settings.serves
+        self._to_tell = {name: at for name, at in application.queues.items() if not serves(at)}
         functions = ", ".join(sorted(application.functions))
         about = {
             "worker": self._settings.name,
@@ -296,6 +296,7 @@ class Worker:
             known=lambda: self._pool.known,
             application=self._pool.app_path,
             format_level=settings.format_level,
+            resize=self._pool.resize,
         )
         if await self._unless_stopped(registration.enter()):
             await self._unless_stopped(self._log_unserved())

@@ -11,7 +11,7 @@ from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError
 from coord.protocol.requests import RangeReply
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.queue_patterns import UNDER_WAY, is_pattern, queues_with_jobs
+from coord.workers.jobs.queue_patterns import UNDER_WAY, is_pattern, is_served, queues_with_jobs
 from coord.workers.worker.settings import QUEUES_MAX
 from coord.workers.worker.shutdown import Shutdown, Urgency
 
@@ -22,6 +22,7 @@ async def end_when_empty(
     queues: Sequence[str],
     shutdown: Shutdown,
     relays: Sequence[RelayProcess] = (),
+    excluded: Sequence[str] = (),
 ) -> None:
     """Let a worker drain as soon as no job of some queues is ready, running or behind a limit.
 
@@ -29,14 +30,16 @@ async def end_when_empty(
         ClickException: one of the relays, whose outboxes must be empty too, has failed.
     """
     try:
-        await _until_empty(client, places, queues)
+        await _until_empty(client, places, queues, excluded)
         while sum([await each.run_once() for each in relays]):
-            await _until_empty(client, places, queues)
+            await _until_empty(client, places, queues, excluded)
     finally:
         shutdown.request(Urgency.DRAIN)
 
 
-async def _until_empty(client: aio.Client, places: KeyLayout, queues: Sequence[str]) -> None:
+async def _until_empty(
+    client: aio.Client, places: KeyLayout, queues: Sequence[str], excluded: Sequence[str]
+) -> None:
     named = [queue for queue in queues if not is_pattern(queue)]
     patterns = [queue for queue in queues if is_pattern(queue)]
     matches: list[str] = []
@@ -51,7 +54,8 @@ async def _until_empty(client: aio.Client, places: KeyLayout, queues: Sequence[s
             if not waiting:
                 # At one revision, because a job can enqueue into a queue that was searched already.
                 found = await queues_with_jobs(client, places, patterns, reply.revision)
-                if matches := found[:QUEUES_MAX]:
+                served = [queue for queue in found if is_served(queues, excluded, queue)]
+                if matches := served[:QUEUES_MAX]:
                     continue
                 return
             # The queues cannot be empty before this one key is gone.

@@ -17,12 +17,15 @@ from coord.recipes.parts.waits import until_gone
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
+from coord.workers.worker.settings import SLOTS_MAX
 from coord.workers.worker_registry import (
     WorkerCommand,
+    WorkerEntry,
     WorkerFunctions,
     knowing_workers,
     read_entry,
     send_command,
+    send_slots,
 )
 
 
@@ -140,6 +143,32 @@ stop = worker.command(
 )(_telling(WorkerCommand.STOP))
 
 
+@worker.command(name="resize")
+@click.argument("names", nargs=-1, required=True)
+@click.option(
+    "-c",
+    "--slots",
+    type=click.IntRange(1, SLOTS_MAX),
+    required=True,
+    help="Number of jobs to run at the same time.",
+)
+@with_job_store
+async def resize(store: JobStore, names: Sequence[str], slots: int) -> None:
+    """Give running workers another number of slots, until they exit.
+
+    Running jobs go on. With fewer slots, no job starts until enough of them have ended.
+
+    \b
+    Example:
+        coord worker resize box-4711 -c 8
+    """
+    for name in names:
+        if not await send_slots(store.client, store.places, name, slots):
+            raise _unknown(name)
+        await store.activity.record("resize", "worker", name)
+        click.echo(f"{name}: asked to use {slots} slots")
+
+
 async def _order(store: JobStore, name: str, order: WorkerCommand) -> None:
     if not await send_command(store.client, store.places, name, order):
         raise _unknown(name)
@@ -190,13 +219,18 @@ def _json(found: WorkerFunctions) -> dict[str, Any]:
     return {**msgspec.to_builtins(found.worker), "functions": functions}
 
 
+def _queues(entry: WorkerEntry) -> str:
+    excluded = f" except {', '.join(entry.excluded_queues)}" if entry.excluded_queues else ""
+    return ", ".join(entry.given_queues) + excluded
+
+
 def _row(found: WorkerFunctions) -> tuple[object, ...]:
     entry, known = found.worker, found.known
     return (
         entry.name,
         entry.host,
         entry.pid,
-        ", ".join(entry.given_queues),
+        _queues(entry),
         entry.slots,
         entry.held,
         entry.done,
@@ -212,7 +246,7 @@ def _lines(found: WorkerFunctions) -> list[str]:
     lines = [
         f"{entry.name} on {entry.host}, process {entry.pid}, version {entry.version},"
         f" since {when(entry.started_unix_ms)}",
-        f"queues: {', '.join(entry.given_queues)}; slots: {entry.slots}; tags: "
+        f"queues: {_queues(entry)}; slots: {entry.slots}; tags: "
         + (", ".join(entry.tags) or "none"),
         f"functions: {functions}",
         f"done: {entry.done}; failed attempts: {entry.failed}; holds: {entry.held}"

@@ -126,6 +126,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "queues that appear later.",
 )
 @click.option(
+    "-X",
+    "--exclude-queues",
+    multiple=True,
+    help="Queues or patterns not to serve, although they fit a pattern of -Q. May be repeated.",
+)
+@click.option(
     "--fair",
     is_flag=True,
     help="Serve all queues equally. Default: the first one that has jobs, and those of one pattern "
@@ -268,6 +274,19 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--until-empty", is_flag=True, help="End when no job of its queues is ready or running."
 )
 @click.option(
+    "--max-jobs",
+    type=click.IntRange(0),
+    default=0,
+    help="Exit after this many jobs; each attempt counts. Default: never.",
+)
+@click.option(
+    "--max-idle",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=0.0,
+    callback=_in_s,
+    help="Exit after this many seconds without a job. Default: never.",
+)
+@click.option(
     "--relay",
     multiple=True,
     metavar="DATABASE",
@@ -369,7 +388,7 @@ def _settings(
         child_memory_bytes_max=options["child_memory_max"],
         child_memory_bytes_hard=_hard_memory(options["child_memory_hard"]),
         cancel_grace_ms=options["cancel_grace_ms"],
-        include=tuple(name.strip() for each in include for name in each.split(",")),
+        include=_listed(include),
         logs_json=options["log_format"] == "json",
         child_memory_bytes_kill=options["child_memory_kill"],
         preload=options["preload"],
@@ -379,9 +398,7 @@ def _settings(
         # Containers may share a host name, and each has a process 1.
         name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
         pool,
-        queues=()
-        if only_steward
-        else tuple(queue.strip() for queue in ",".join(queues).split(",")),
+        queues=() if only_steward else _listed(queues),
         fair=options["fair"],
         ttl_ms=options["ttl_ms"],
         grace_s=options["grace_s"],
@@ -390,12 +407,19 @@ def _settings(
         places=PLACES_OF_APP if space is None else KeyLayout(key_bytes(space)),
         steward=not no_steward,
         only_steward=only_steward,
+        excluded_queues=() if only_steward else _listed(options["exclude_queues"]),
+        max_jobs=options["max_jobs"],
+        max_idle=options["max_idle"],
         format_level=options["format_level"],
         stop_at_lease_end=options["stop_at_lease_end"],
         queue_slots=dict(
             map(_queue_slots, filter(None, ",".join(options["queue_slots"]).split(",")))
         ),
     )
+
+
+def _listed(typed: Sequence[str]) -> tuple[str, ...]:
+    return tuple(name.strip() for each in typed for name in each.split(","))
 
 
 def _queue_slots(typed: str) -> tuple[str, int]:
@@ -459,7 +483,11 @@ async def _work(
             if takes_embedded_jobs and (shared := claim_space(places.space, file)):
                 structlog.get_logger("workers").warning(shared)
             if until_empty:
-                beside = [end_when_empty(client, places, settings.queues, shutdown, relays)]
+                beside = [
+                    end_when_empty(
+                        client, places, settings.queues, shutdown, relays, settings.excluded_queues
+                    )
+                ]
             else:
                 beside = [each.run() for each in relays]
             if reload:

@@ -47,6 +47,13 @@ def beat_on(log: str, until: str) -> None:
 
 
 @app.job
+def dump(ctx: Context) -> None:
+    with subprocess.Popen(["sleep", str(LONG_S)]) as program:
+        ctx.progress(0, 0, "dumping")
+    assert program.returncode == 0
+
+
+@app.job
 def lazy() -> list[str | None]:
     os.environ["SET_BY_JOB"] = os.environ.get("SET_BY_JOB", "") + "x"
     import crash_settings  # type: ignore[import-not-found]  # noqa: F401

@@ -41,12 +41,12 @@ async def test_only_exclusive_jobs_are_interrupted_unless_all_are_to_stop(
                 job = Job(name, args, attempts_max=1, limits=(limit,) if limit else ())
                 jobs.append(await store.enqueue("default", job))
             await until(lambda: all(log.exists() and log.read_text() for log in logs))
-            free, *_, stubborn = (int(log.read_text()) for log in logs)
+            free, _, *exclusive = (int(log.read_text()) for log in logs)
             assert worker._session
             known = worker._session._outages
             await until(lambda: stops or "api" in known._is_exclusive_by_limit)
             nodes.kill("n1")
-            await until(lambda: not runs(free if stops else stubborn))
+            await until(lambda: not any(map(runs, [free] if stops else exclusive)))
             end.touch()
             await asyncio.to_thread(nodes.start_again, "n1")
             endings = [await store.wait(job) for job in jobs]

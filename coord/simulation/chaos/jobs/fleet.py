@@ -73,7 +73,7 @@ class Fleet:
         command += ["-Q", f"{jobs.QUEUE},{jobs.PACED_QUEUE}", "--ttl", str(self._plan.ttl_s)]
         endpoints = self._endpoints if isinstance(self._endpoints, str) else self._endpoints()
         command += ["--grace", "2", "--endpoints", endpoints, *["--preload"] * self._plan.preload]
-        environment = {**os.environ, jobs.EFFECTS: str(self.effects)}
+        environment = {**os.environ, jobs.EFFECTS: str(self.effects), jobs.WORKER: name}
         with self.log.open("ab") as log:
             process = subprocess.Popen(
                 command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log

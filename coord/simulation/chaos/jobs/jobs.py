@@ -14,6 +14,7 @@ import subprocess
 import time
 from pathlib import Path
 
+from coord.simulation.jobs.costs import meter
 from coord.workers.app.context import Context
 from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
@@ -21,6 +22,7 @@ from coord.workers.flows.flow import Flow
 from coord.workers.jobs.job import Backoff
 
 EFFECTS = "COORD_CHAOS_EFFECTS"
+WORKER = "COORD_CHAOS_WORKER"
 QUEUE = "chaos"
 PACED_QUEUE = "paced"
 LIMIT = "few"
@@ -71,6 +73,25 @@ def poison(ctx: Context, number: int) -> None:
     signal.pause()
 
 
+@app.job(queue=QUEUE)
+def render(ctx: Context, seconds: float, sick: str, reports: str) -> None:
+    """Run for some time, or fail on the worker `sick`; see `costs.meter` for the reports."""
+    worker = os.environ[WORKER]
+
+    def note(what: str) -> None:
+        with Path(reports).open("a") as file:
+            file.write(f"{what} {ctx.id} {worker} {time.time()}\n")
+
+    note(meter.BEGIN)
+    if worker == sick:
+        note(meter.FAIL)
+        raise OSError("the disk is full")
+    for _ in range(round(seconds / meter.BEAT_S)):
+        time.sleep(meter.BEAT_S)
+        note(meter.BEAT)
+    note(meter.END)
+
+
 def _is_worker(pid: int) -> bool:
     return "coord.workers.child" not in _ps("command", pid)
 
@@ -101,7 +122,7 @@ def grown(ctx: Context, number: int, more: int) -> int:
 old_app = App()
 """The old release."""
 
-for _job in (work, hopeless, crashing, poison, tick):
+for _job in (work, hopeless, crashing, poison, render, tick):
     old_app.job(_job.function)
 
 

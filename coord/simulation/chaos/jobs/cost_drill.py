@@ -1,0 +1,121 @@
+"""`python -m coord.simulation.chaos.jobs.cost_drill`: what faults cost, with real processes.
+
+A worker is cut off by stopping its process, while its children go on.
+"""
+
+import asyncio
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TextIO
+
+import click
+
+from coord import aio
+from coord.recipes.parts.timer import WallTimer
+from coord.simulation.chaos.jobs import jobs
+from coord.simulation.chaos.jobs.campaign import PACED_LIMIT
+from coord.simulation.chaos.jobs.drill import NODE, STALLED_S
+from coord.simulation.chaos.jobs.fleet import Fleet
+from coord.simulation.chaos.jobs.observer import Witness
+from coord.simulation.chaos.jobs.plan import Plan
+from coord.simulation.chaos.node_fleet import started_fleet
+from coord.simulation.jobs.costs.meter import SAMPLE_S, Cost, Meter
+from coord.simulation.jobs.costs.scenarios import (
+    CUT_S,
+    NAMES,
+    SICK,
+    SLOTS,
+    TTL_S,
+    Blow,
+    Scenario,
+    report,
+)
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.states import ENDED
+from coord.workers.jobs.store import JobStore
+
+SLACK_S = 15.0  # processes take time to start, and a stop has a shorter grace time here
+
+
+class _Drill:
+    def __init__(self, scenario: Scenario, fleet: Fleet, reports: TextIO) -> None:
+        self._scenario = scenario
+        self._fleet = fleet
+        self._reports = reports
+        self._witness = Witness(KeyLayout(), PACED_LIMIT)
+        self._meter = Meter()
+        self._faults = list(scenario.faults)
+        self._sick = SICK if scenario.has_sick_worker else ""
+        self._cut_until_s = 0.0
+
+    async def play(self, endpoints: str) -> Cost:
+        """Run until all jobs have ended."""
+        scenario, witness, found = self._scenario, self._witness, self._witness.rules.jobs
+        async with aio.connect(endpoints) as client:
+            following = asyncio.create_task(witness.follow(client, {}))
+            for _ in range(scenario.workers):
+                self._fleet.start()
+            while len(witness.serving) < scenario.workers:
+                await self._step()
+            render = jobs.render.options(max_attempts=scenario.attempts_max)
+            call = render.call(scenario.job_s, self._sick, self._reports.name)
+            new = call.new_job(WallTimer().now_unix_ms())
+            await JobStore(client).enqueue_many([new] * scenario.jobs)
+            while not found or any(entry.state not in ENDED for entry in found.values()):
+                await self._step()
+            following.cancel()
+        self._read_reports()
+        if witness.violations:
+            raise click.ClickException(witness.violations[0])
+        return self._meter.cost(found)
+
+    async def _step(self) -> None:
+        await asyncio.sleep(SAMPLE_S)
+        if self._witness.is_stalled(STALLED_S):
+            raise click.ClickException(f"nothing has changed for {STALLED_S:g} s")
+        self._read_reports()
+        now_s, members, start_s = time.time(), self._fleet.members, self._meter.first_start_s
+        if members[0].stopped and now_s >= self._cut_until_s:
+            self._fleet.go_on(members[0])
+        if self._faults and start_s is not None and now_s >= start_s + self._faults[0][0]:
+            strikes = {
+                Blow.KILL: self._fleet.kill,
+                Blow.CUT: self._fleet.stop,
+                Blow.DEPLOY: self._fleet.replace,
+            }
+            strikes[self._faults.pop(0)[1]](members[0])
+            self._cut_until_s = now_s + CUT_S
+        healthy = {each.name for each in members if not each.stopped} - {self._sick}
+        slots = dict.fromkeys(healthy & self._witness.serving, SLOTS)
+        self._meter.sample(self._witness.rules.jobs, slots, now_s)
+
+    def _read_reports(self) -> None:
+        for what, job, worker, at_s in map(str.split, self._reports.readlines()):
+            self._meter.note(what, job, worker, float(at_s))
+
+
+def play(scenario: Scenario) -> Cost:
+    """Return the cost of a scenario on a cluster of its own."""
+    with (
+        tempfile.TemporaryDirectory(prefix="coord-drill-") as name,
+        started_fleet(Path(name), NODE) as nodes,
+        Path(name, "reports").open("w+") as reports,
+    ):
+        fleet = Fleet(Plan(slots=SLOTS, ttl_s=TTL_S, preload=True), nodes.client(NODE), Path(name))
+        try:
+            return asyncio.run(_Drill(scenario, fleet, reports).play(nodes.client(NODE)))
+        finally:
+            fleet.end()
+
+
+@click.command()
+@NAMES
+def main(names: Sequence[str]) -> None:
+    """Play the named scenarios, or all. The exit code is 1 if one costs too much."""
+    report(names, play, SLACK_S)
+
+
+if __name__ == "__main__":
+    main()

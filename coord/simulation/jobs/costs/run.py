@@ -1,0 +1,180 @@
+"""Plays a scenario in virtual time, with real workers that reach a local store over links."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+import structlog
+
+from coord.client.leases import RENEW_FRACTION
+from coord.client.session import LeaseClient, Session
+from coord.protocol.requests import (
+    LeaseKeepAlive,
+    LeaseKeepAliveReply,
+    LeaseRevoke,
+    LeaseRevokeReply,
+)
+from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.schedule import Schedule
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
+from coord.simulation.jobs.costs.meter import BEAT, BEAT_S, BEGIN, END, FAIL, SAMPLE_S, Cost, Meter
+from coord.simulation.jobs.costs.scenarios import CUT_S, SICK, SLOTS, TTL_S, Blow, Scenario
+from coord.simulation.jobs.job_rules import JobRules
+from coord.simulation.jobs.schedule_programs import START_UNIX_MS, LoopTimer
+from coord.simulation.jobs.workers import FixedPaceWorker
+from coord.workers.app.context import Context
+from coord.workers.facade.app import App
+from coord.workers.jobs import transitions
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.states import ENDED
+from coord.workers.testing.inline_children import InlineChildPool
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
+from coord.workers.worker.shutdown import Urgency
+
+START_S = 1.0  # when the jobs are enqueued
+PATIENCE_S = 600.0
+
+
+class _PatientClient(LinkedClient):
+    """Its sessions are lost only when the store says so, as those of real workers are."""
+
+    _sure_until_ms = 0.0
+
+    def session(self, ttl_ms: int = 10_000) -> Any:
+        """See Client.session."""
+        return Session(cast(LeaseClient, self), ttl_ms, 0, None, patient=True)
+
+    async def revoke(self, lease: int, timeout_ms: float | None = None) -> LeaseRevokeReply:
+        """See Client.revoke."""
+        return await self._write(LeaseRevoke(lease), LeaseRevokeReply)
+
+    def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
+        async def renew(sent_ms: float) -> None:
+            while True:
+                self._sure_until_ms = sent_ms + session.ttl_ms
+                await asyncio.sleep(session.ttl_ms / RENEW_FRACTION / 1000)
+                sent_ms = self._now_ms()
+                kept = await self._write(LeaseKeepAlive(session.lease), LeaseKeepAliveReply)
+                if kept.ttl_ms <= 0:
+                    return lose()
+
+        self._sure_until_ms = sent_ms + session.ttl_ms
+        self._renewing = asyncio.create_task(renew(sent_ms))
+
+    def _release(self, session: Session) -> None:
+        self._renewing.cancel()
+
+    def _has_ended(self, lease: int) -> bool:
+        return False
+
+    def _sure_for_ms(self, lease: int) -> float:
+        return max(0.0, self._sure_until_ms - self._now_ms())
+
+    def _now_ms(self) -> float:
+        return self._schedule.now_ms
+
+
+class _Machine:
+    """One worker with its process and link."""
+
+    worker: FixedPaceWorker
+
+    def __init__(self, name: str, run: "_Run") -> None:
+        schedule, luck, app = run.schedule, run.schedule.stream(name), App()
+        self.process = LoopProcess(name, schedule)
+        self.client = _PatientClient(run.cluster, schedule, self.process, luck)
+        self.is_sick = run.scenario.has_sick_worker and name == SICK
+
+        @app.job
+        async def render(ctx: Context) -> None:
+            def note(what: str) -> None:
+                run.meter.note(what, str(ctx.id), name, schedule.now_ms / 1000)
+
+            note(BEGIN)
+            if self.is_sick:
+                note(FAIL)
+                raise OSError("the disk is full")
+            for _ in range(round(run.scenario.job_s / BEAT_S)):
+                await asyncio.sleep(BEAT_S)
+                note(BEAT)
+            note(END)
+
+        async def work() -> None:
+            crew = PoolSettings("inline:app", SLOTS)
+            settings = WorkerSettings(name, crew, ttl_ms=int(1000 * TTL_S), places=run.places)
+            pool = InlineChildPool(crew, LoopTimer(), app, None)
+            self.worker = FixedPaceWorker(self.client, settings, pool, luck, 0)
+            await self.worker.run()
+
+        self.process.start(work())
+
+
+class _Run:
+    def __init__(self, scenario: Scenario, seed: int) -> None:
+        self.scenario, self.schedule, self.places = scenario, Schedule(seed), KeyLayout()
+        self.meter, self.rules = Meter(), JobRules(self.places)
+        self.cluster = TimedCluster(self.schedule, self.rules.feed)
+        self.machines: list[_Machine] = []
+        self._serving = [self._start() for _ in range(scenario.workers)]
+
+    def play(self) -> Cost:
+        """Run until all jobs have ended."""
+        schedule, jobs = self.schedule, self.rules.jobs
+        schedule.at(1000 * START_S, self._enqueue)
+        for at_s, blow in self.scenario.faults:
+            schedule.at(1000 * (START_S + at_s), partial(self._strike, blow))
+        while not jobs or any(entry.state not in ENDED for entry in jobs.values()):
+            until_ms = schedule.now_ms + 1000 * SAMPLE_S
+            if until_ms > 1000 * PATIENCE_S:
+                raise Violation(f"{self.scenario.name}: not all jobs have ended")
+            while schedule.step(until_ms):
+                pass
+            healthy = (
+                each.process.name
+                for each in self._serving
+                if not each.is_sick and each.client.stalled_until_ms < until_ms
+            )
+            self.meter.sample(jobs, dict.fromkeys(healthy, SLOTS), until_ms / 1000)
+        return self.meter.cost(jobs)
+
+    def _start(self) -> _Machine:
+        self.machines.append(_Machine(f"w{len(self.machines) + 1}", self))
+        return self.machines[-1]
+
+    def _enqueue(self) -> None:
+        job = Job("render", attempts_max=self.scenario.attempts_max)
+        move = transitions.enqueue(self.places, "default", PRIORITY_DEFAULT, job, START_UNIX_MS)
+        for _ in range(self.scenario.jobs):
+            self.cluster.write(move.nested())
+
+    def _strike(self, blow: Blow) -> None:
+        oldest = self._serving[0]
+        if blow is Blow.CUT:
+            oldest.client.stalled_until_ms = self.schedule.now_ms + 1000 * CUT_S
+            return
+        self._serving = [*self._serving[1:], self._start()]
+        if blow is Blow.KILL:
+            oldest.process.kill()
+        else:
+            oldest.process.call_soon(oldest.worker.shutdown.request, Urgency.STOP)
+
+
+def simulate(scenario: Scenario, seed: int = 1) -> Cost:
+    """Return the cost of a scenario.
+
+    Raises:
+        Violation: a rule of jobs does not hold.
+    """
+    with contextlib.ExitStack() as closing:
+        structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
+        closing.callback(structlog.reset_defaults)
+        run = _Run(scenario, seed)
+        try:
+            return run.play()
+        finally:
+            for machine in run.machines:
+                closing.callback(machine.process.kill)

@@ -1,0 +1,84 @@
+"""The faults whose cost is measured, each with the most that it may cost."""
+
+from collections.abc import Callable, Sequence
+from enum import Enum
+
+import click
+from attrs import frozen
+
+from coord.simulation.jobs.costs.meter import Cost
+
+SLOTS = 4
+TTL_S = 5.0
+CUT_S = TTL_S + 2
+SICK = "w1"  # workers are numbered from 1, and each successor has the next number
+
+
+class Blow(Enum):
+    """What happens to the oldest worker."""
+
+    KILL = "kill"  #: it dies, and another one starts
+    CUT = "cut"  #: for CUT_S, it exchanges no message with the cluster
+    DEPLOY = "deploy"  #: it is told to stop, and another one starts
+
+
+@frozen
+class Scenario:
+    """So many jobs of `job_s` on some workers; `faults` count from the first start of a job.
+
+    Attributes:
+        idle_s_max: the idle seconds that it may cost, which include the usual round trips.
+        discarded_s_max: likewise the discarded ones; a kill or a stop ends what was running.
+        has_sick_worker: whether every job fails at once on the worker SICK.
+    """
+
+    name: str
+    workers: int
+    jobs: int
+    job_s: float
+    faults: tuple[tuple[float, Blow], ...]
+    idle_s_max: float
+    discarded_s_max: float
+    attempts_max: int = 5
+    has_sick_worker: bool = False
+
+    def breaches(self, cost: Cost, slack_s: float) -> list[str]:
+        """Return what has cost too much, beyond some seconds for a slow machine."""
+        checks = {
+            f"{cost.idle_s:.1f} idle seconds": cost.idle_s > self.idle_s_max + slack_s,
+            f"{cost.discarded_s:.1f} discarded seconds": (
+                cost.discarded_s > self.discarded_s_max + slack_s
+            ),
+            f"{cost.dead} dead jobs": cost.dead > 0,
+        }
+        return [f"{self.name}: {what}" for what, is_breached in checks.items() if is_breached]
+
+
+SCENARIOS = (
+    Scenario("kill", 2, 8, 30, ((3, Blow.KILL),), 2, 13),
+    Scenario("two kills", 1, 4, 30, ((3, Blow.KILL), (15, Blow.KILL)), 2, 42),
+    Scenario("cut off", 2, 8, 30, ((15, Blow.CUT),), 2, 0),
+    Scenario("cut off at the end", 1, 4, 20, ((17, Blow.CUT),), 2, 0, attempts_max=1),
+    Scenario("sick worker", 3, 120, 2, (), 8, 0, has_sick_worker=True),
+    Scenario("deployment", 2, 16, 12, ((3, Blow.DEPLOY), (13, Blow.DEPLOY)), 4, 58),
+)
+
+
+def report(names: Sequence[str], play: Callable[[Scenario], Cost], slack_s: float = 0.0) -> None:
+    """Print the costs of the named scenarios, or of all.
+
+    Raises:
+        ClickException: one has cost too much.
+    """
+    breaches = []
+    click.echo(f"{'scenario':20}{'idle s':>8}{'worst wait s':>14}{'discarded s':>13}{'dead':>6}")
+    for scenario in (each for each in SCENARIOS if not names or each.name in names):
+        cost = play(scenario)
+        figures = f"{cost.idle_s:8.1f}{cost.worst_wait_s:14.1f}{cost.discarded_s:13.1f}"
+        click.echo(f"{scenario.name:20}{figures}{cost.dead:6}")
+        breaches += scenario.breaches(cost, slack_s)
+    if breaches:
+        raise click.ClickException("; ".join(breaches))
+
+
+NAMES = click.argument("names", nargs=-1, type=click.Choice([each.name for each in SCENARIOS]))

@@ -1,0 +1,34 @@
+"""No fault costs more than it must, and the meter notices if one does."""
+
+import pytest
+
+from coord.simulation.jobs.costs.run import simulate
+from coord.simulation.jobs.costs.scenarios import SCENARIOS, Scenario
+from coord.workers.worker import circuit_breaker, isolation, reclaim
+
+BY_NAME = {each.name: each for each in SCENARIOS}
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=BY_NAME)
+def test_a_fault_costs_no_more_than_it_may(scenario: Scenario) -> None:
+    assert not scenario.breaches(simulate(scenario), 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "module", "attribute", "value", "breach"),
+    [
+        ("kill", isolation, "_most_suspects", lambda held, slots: 1, "idle"),
+        ("cut off at the end", reclaim, "_batches", lambda jobs: (), "discarded"),
+        ("sick worker", circuit_breaker, "FAILURES", 1_000, "dead"),
+    ],
+)
+def test_a_protection_that_is_missing_or_too_strict_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+    name: str,
+    module: object,
+    attribute: str,
+    value: object,
+    breach: str,
+) -> None:
+    monkeypatch.setattr(module, attribute, value)
+    assert breach in "".join(BY_NAME[name].breaches(simulate(BY_NAME[name]), 0))

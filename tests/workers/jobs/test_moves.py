@@ -1,0 +1,101 @@
+"""A waiting job gets another queue or priority, and its old id still leads to it."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from coord.errors import Refused
+from coord.simulation.jobs.harness.job_world import JobWorld
+from coord.simulation.jobs.job_rules import JobRules
+from coord.testing.local import in_loop, settle
+from coord.workers import Job, JobStore, State
+from coord.workers.jobs.job import Attempt
+from coord.workers.jobs.new_job import NewJob
+
+FAR_MS = 10**13
+
+
+def store_of(world: JobWorld) -> JobStore:
+    return JobStore(world.client, world.places, world.timer)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"limits": ("db",), "expires_unix_ms": FAR_MS},
+        {"due_unix_ms": FAR_MS, "unique": "k"},
+        {"unique": "k", "unique_until_unix_ms": FAR_MS},
+    ],
+)
+@in_loop
+async def test_all_that_belongs_to_a_job_moves_with_it_and_back(options: dict[str, Any]) -> None:
+    world = JobWorld()
+    store = store_of(world)
+    first = await world.enqueue(Job("f", {"n": 1}, **options))
+    before = await store.find(first)
+    second = await store.move(first, queue="other", priority=9)
+    assert (second.queue, second.priority, second.item[1:]) == ("other", 9, first.item[1:])
+    found = await store.find(first)
+    assert before
+    assert found
+    assert (found.id, found.state, found.job) == (second, before.state, before.job)
+    keys = (await world.client.get(world.places.space, prefix=True)).kvs
+    assert not [kv.key for kv in keys if first.encode() in kv.key]
+    assert await store.move(first, queue="q", priority=4) == first
+    assert await store.cancel(second) is State.CANCELLED
+    assert (await store.wait(first)).cause == ""
+    rules = JobRules(world.places)
+    for events in world.cluster.store.events(1, world.cluster.store.revision):
+        rules.feed(events)
+
+
+@in_loop
+async def test_a_moved_retry_keeps_its_attempts_and_its_place_among_the_errors() -> None:
+    world = JobWorld()
+    job = await world.enqueue(Job("f"))
+    held = await world.claim()
+    assert held
+    await world.retry(held, 60_000)
+    found = await store_of(world).find(await store_of(world).move(job, queue="other"))
+    assert found
+    assert found.job
+    assert (found.attempt, found.job.history) == (1, (Attempt(1, "it failed", "w"),))
+    rules = JobRules(world.places)
+    for events in world.cluster.store.events(1, world.cluster.store.revision):
+        rules.feed(events)
+
+
+@in_loop
+async def test_those_who_wait_get_the_result_of_the_moved_job_which_runs_first() -> None:
+    world = JobWorld()
+    store = store_of(world)
+    _, job = await store.enqueue_many([NewJob("q", Job("f"))] * 2)
+    one, many = asyncio.create_task(store.wait(job)), store.endings([job])
+    batch = asyncio.ensure_future(anext(many))
+    await settle()
+    moved = await store.move(job, priority=9)
+    held = await world.claim()
+    assert held
+    assert held.key.endswith(moved.item.encode())
+    await world.end(held)
+    assert (await one).state is State.DONE
+    assert await batch == [(0, await one)]
+    await many.aclose()
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [({}, "it is running"), ({"group": "g"}, "a group"), ({"limits": ("@order.a",)}, "order key")],
+)
+@in_loop
+async def test_a_job_that_runs_or_is_part_of_other_work_stays(
+    options: dict[str, Any], why: str
+) -> None:
+    world = JobWorld()
+    job = await world.enqueue(Job("f", **options))
+    if not options:
+        await world.claim()
+    with pytest.raises(Refused, match=why):
+        await store_of(world).move(job, priority=9)

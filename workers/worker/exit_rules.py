@@ -1,0 +1,52 @@
+"""Lets a worker drain by itself: after a number of jobs, or when it has been idle for a time."""
+
+import asyncio
+from collections.abc import Sized
+
+import structlog
+
+from coord.workers.worker.settings import SLOTS_MAX, WorkerSettings
+from coord.workers.worker.shutdown import Shutdown, Urgency
+from coord.workers.worker.telemetry import WorkerCounters
+
+log = structlog.get_logger("workers")
+
+
+class ExitRules:
+    """The rules for one session; `held` is a live view of its jobs."""
+
+    def __init__(self, settings: WorkerSettings, tally: WorkerCounters, held: Sized) -> None:
+        self._settings = settings
+        self._tally = tally
+        self._held = held
+        self._settled = asyncio.Event()
+
+    @property
+    def room(self) -> int:
+        """How many more jobs the worker may claim."""
+        most = self._settings.max_jobs
+        return most - self._jobs - len(self._held) if most else SLOTS_MAX
+
+    @property
+    def _jobs(self) -> int:
+        return self._tally.done + self._tally.failed + self._tally.snoozed + self._tally.cancelled
+
+    def on_settled(self) -> None:
+        """Note that verdicts were stored and counted."""
+        self._settled.set()
+
+    async def run(self, shutdown: Shutdown) -> None:
+        """Request the drain when a rule says so."""
+        most, idle_s = self._settings.max_jobs, self._settings.max_idle
+        if not (most or idle_s):
+            return
+        while not 0 < most <= self._jobs:
+            self._settled.clear()
+            try:
+                async with asyncio.timeout(idle_s or None):
+                    await self._settled.wait()
+            except TimeoutError:
+                if not self._held:
+                    break
+        log.info("exits by itself", worker=self._settings.name, jobs=self._jobs)
+        shutdown.request(Urgency.DRAIN)
