@@ -220,6 +220,12 @@ chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60),
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
 	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) --durable 0.04
 
+sim-costs: $(VENV)/.stamp ## simulate what kills, cuts, a sick worker and a deployment cost in idle and discarded seconds
+	$(BIN)/python -m coord.simulation.jobs.costs
+
+drill-costs: $(VENV)/.stamp ## measure the same with real processes
+	$(BIN)/python -m coord.simulation.chaos.jobs.cost_drill
+
 drill-jobs: $(VENV)/.stamp ## run 20,000 jobs through kills and outages, and list the dead and repeated ones
 	$(BIN)/python -m coord.simulation.chaos.jobs.drill
 

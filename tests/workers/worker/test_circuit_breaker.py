@@ -78,7 +78,8 @@ async def test_a_sick_worker_is_named_runs_other_functions_and_recovers(
         assert not healthy.worker.entry().warnings
         sick.is_sick = False
         sick.go.set()
-        assert (await store.wait(ids[30])).worker == "sick"
+        (last,) = await store.enqueue_many(jobs("convert", 1))
+        assert (await store.wait(last)).worker == "sick"
         assert (sick.worker.entry().warnings, sick.worker.entry().failing) == ((), ())
 
 

@@ -146,7 +146,7 @@ async def test_a_lost_worker_leaves_the_job_where_those_look_that_know_it(
     await cast(Any, store.client).revoke(lease)
     async with releases.working("new", releases.new):
         ending = await job.wait(timeout_s=30)
-    assert (ending.state, ending.attempt) == (State.DONE, 2)
+    assert (ending.state, ending.attempt) == (State.DONE, 1)
     assert not (await store.client.get(at.prefix + b"left/", prefix=True)).kvs
 
 

@@ -3,14 +3,11 @@
 import asyncio
 from typing import Any
 
-import pytest
-
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable
 from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.worker import registration as module
 from coord.workers.worker.registration import Registration
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_command
 
@@ -31,10 +28,7 @@ class _Away(LocalClient):
 
 
 @in_loop
-async def test_a_worker_overtaken_by_compaction_and_cut_off_goes_on_following(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(module, "RETRY_S", 0.001)
+async def test_a_worker_overtaken_by_compaction_and_cut_off_goes_on_following() -> None:
     cluster = LocalCluster()
     client, obeyed = _Away(cluster), asyncio.Queue[WorkerCommand]()
     async with client.session() as session:
