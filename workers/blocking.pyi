@@ -180,6 +180,15 @@ class JobStore:
         self, job_id: JobId | str, reason: str = ..., *, now: bool = ..., by: str = ...
     ) -> State:
         """Cancel a job: at once if it waits, by a stored request to its worker if it runs."""
+    def move(
+        self,
+        job_id: JobId | str,
+        *,
+        queue: str | None = ...,
+        priority: int | None = ...,
+        by: str = ...,
+    ) -> JobId:
+        """Give a waiting job another queue or priority, and return its new id."""
     def wake(self, job_id: JobId | str, *, by: str = ...) -> State:
         """Let a job that waits for a time go on now. If it runs, its next snooze ends at once."""
     def signal(

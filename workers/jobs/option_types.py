@@ -22,6 +22,8 @@ class OptionChanges(TypedDict, total=False):
     max_attempts: int
     attempts_max: int
     backoff: Backoff
+    retry_for: Duration
+    retry_for_ms: int
     soft_limit: Duration
     soft_limit_ms: int
     hard_limit: Duration

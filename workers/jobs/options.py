@@ -216,7 +216,7 @@ class JobOptions:
         default=0,
         metadata=_row(
             "Time for which a failing job is retried at least; it sets max_attempts.",
-            "as long as max_attempts takes",
+            "none",
             "--retry-for",
         ),
     )
