@@ -24,6 +24,8 @@ else:
     # Members, and commands such as `coord --help`, thus start without the client and asyncio.
 
     def __getattr__(name: str) -> object:
+        if name in ("App", "Context", "Flow", "Kit"):  # `from` would hide an AttributeError's text
+            raise ImportError(f"coord has no {name}; write: from coord.workers import {name}")
         api = importlib.import_module("coord.api")
         offered = getattr(api, "__all__", ())  # not there yet while `api` imports its parts
         globals().update({each: getattr(api, each) for each in offered})

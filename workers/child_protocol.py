@@ -14,6 +14,7 @@ from typing import Protocol
 
 import msgspec
 
+from coord.client.connection import Connection
 from coord.old_names.renamed import add_old_names
 from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.functions import Batching, Parameters
@@ -140,7 +141,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         parameters: the parameters of each.
         queues: the default queue of each.
         space: the space of the application; b"" if it names none.
-        endpoints: the addresses that the application names; none if it leaves them open.
+        connection: what the application would connect with.
         rss_bytes: memory in use before the first job; 0 if unknown.
         hears_losses: whether a hook wants to be told of lost attempts.
         covers_output: whether the output of jobs may only be stored encoded.
@@ -150,13 +151,14 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         not_restartable: the functions that are declared with `restartable=False`.
         declared_in: the file that creates the application; "" if unknown.
         exclusive: the functions that are declared with `exclusive=True`.
+        source, digest: the name of its declarations and of their release; see `manifest.releases`.
     """
 
     functions: dict[str, str]
     parameters: dict[str, Parameters] = {}
     queues: dict[str, str] = {}
     space: bytes = b""
-    endpoints: tuple[str, ...] = ()
+    connection: Connection = Connection()
     rss_bytes: int = 0
     hears_losses: bool = False
     covers_output: bool = False
@@ -166,6 +168,8 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     not_restartable: frozenset[str] = frozenset()
     declared_in: str = ""
     exclusive: frozenset[str] = frozenset()
+    source: str = ""
+    digest: str = ""
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

@@ -7,12 +7,13 @@ everybody on the machine can read command lines.
 import functools
 import os
 import sys
-from collections.abc import Callable
-from typing import Any, TypeVar
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar, cast
 
 import click
 from click.core import ParameterSource
 
+from coord.client.connection import Connection
 from coord.client.credentials import (
     CACERT,
     CERT,
@@ -34,6 +35,7 @@ ACCESS_PARAMETERS = ("as_user", "password_file", "cacert", "own_cert", "own_key"
 """Names of these options among a command's parameters."""
 
 _META = "coord.cli.access"
+_RESOLVED = "coord.cli.connection"
 _WITH_COLON = f"--password-file, or goes into {USER}"
 _WAYS = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
 
@@ -56,7 +58,8 @@ def access_options(command: Callable[..., R]) -> Callable[..., R]:
     @functools.wraps(command)
     def run(*args: Any, as_user: str | None, password_file: str | None, **kwargs: Any) -> R:
         log_in = _log_in(kwargs.get("endpoints"), as_user, password_file)
-        click.get_current_context().meta[_META] = Access(**{**access(), **log_in})
+        meta = click.get_current_context().meta
+        meta[_META] = Access(**{**meta[_META], **log_in})
         return command(*args, **kwargs)
 
     return run
@@ -104,7 +107,33 @@ def access() -> Access:
     """Return the running command's log-in and TLS options as arguments of `coord.connect`."""
     context = click.get_current_context(silent=True)
     found: Access = Access() if context is None else context.meta.get(_META, Access())
-    return found
+    if (resolved := _resolved()) is None:
+        return found
+    given: Any = {name: value for name, value in found.items() if value is not None}
+    return cast("Access", {**resolved.access, **given})
+
+
+def own_connection(options: Mapping[str, Any]) -> Connection:
+    """Return what the options of a command and its environment name, before they are read."""
+    typed = Access(
+        user=options.get("as_user"),
+        password_file=options.get("password_file"),
+        cacert=options.get("cacert"),
+        cert=options.get("own_cert"),
+        key=options.get("own_key"),
+        verify=False if options.get("skip_verify") else None,
+    )
+    return Connection.of(options.get("endpoints"), typed, os.environ)
+
+
+def use_connection(connection: Connection) -> None:
+    """Let `access()` take what the options leave open from here, instead of the environment."""
+    click.get_current_context().meta[_RESOLVED] = connection
+
+
+def _resolved() -> Connection | None:
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.meta.get(_RESOLVED)
 
 
 def hand_on(environment: dict[str, str] | os._Environ[str], told: Access | None = None) -> None:
@@ -127,8 +156,8 @@ def hand_on(environment: dict[str, str] | os._Environ[str], told: Access | None 
 
 def _log_in(endpoints: str | None, as_user: str | None, password_file: str | None) -> Access:
     password = read_password(password_file) if password_file else None
-    user = as_user or os.environ.get(USER)
-    is_given = password or os.environ.get(PASSWORD) or os.environ.get(PASSWORD_FILE)
+    known = _resolved() or Connection.of(endpoints, Access(user=as_user), os.environ)
+    user, is_given = known.user, password or known.password or known.password_file or known.token
     if as_user and ":" in as_user and not is_given and _is_typed("as_user"):
         # It is probably etcdctl's NAME:PASSWORD, which a prompt or an error would print.
         _refuse_secret(f"--user takes only the name (one with a colon needs {_WITH_COLON})")

@@ -4,18 +4,17 @@
 """
 
 GROUPS: dict[str, dict[str, tuple[str, str]]] = {
-    "Run a cluster": {
-        "up": ("up:up", "Run a local cluster, for development."),
-        "serve": ("serve:serve", "Run one member."),
-        "embedded": ("embedded:embedded", "Show or stop the embedded store of this machine."),
-        "gateway": ("gateway:gateway", "Serve the API of etcd v3."),
-        "demo": ("demo.command:demo", "Run a demonstration on a cluster of its own."),
-    },
     "Run jobs": {
+        "dev": ("dev:dev", "Run a reloading worker and the console, for development."),
         "worker": ("jobs.worker:worker", "Start, list, drain and stop workers."),
         "job": ("jobs.job:job", "Submit, inspect, wait for, cancel and retry jobs."),
         "queue": ("jobs.queue:queue", "Inspect, pause and clear queues of jobs."),
         "schedule": ("jobs.schedule:schedule", "Run jobs at set times."),
+        "errors": ("jobs.errors:errors", "Count dead and retrying jobs by their error."),
+        "console": ("jobs.console:console", "Serve the web page for jobs."),
+        "doctor": ("jobs.doctor:doctor", "Find problems, and name the commands that help."),
+    },
+    "More for jobs": {
         "pipeline": ("jobs.pipeline:pipeline", "Run stages of jobs that wait for each other."),
         "gate": ("jobs.gate:gate", "Keep a queue closed until a condition is met."),
         "limit": ("jobs.limit:limit", "Limit how many jobs run at once or start per period."),
@@ -26,6 +25,35 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "subscription": ("jobs.subscription:subscription", "Show the handlers of events."),
         "outbox": ("jobs.outbox:outbox", "Enqueue the jobs that a database has committed."),
         "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
+    },
+    "See what happens": {
+        "activity": ("jobs.activity:activity", "List who has changed what."),
+        "top": ("jobs.top:top", "Follow members, queues and workers in the terminal."),
+        "status": ("status:status", "Show the state of every member."),
+        "health": ("health:health", "Check whether members can serve, for probes."),
+        "bench": ("bench:bench", "Measure a cluster under load."),
+        "version": ("version:version", "Print the installed version."),
+    },
+    "Run a cluster": {
+        "up": ("up:up", "Run a local cluster, for development."),
+        "serve": ("serve:serve", "Run one member."),
+        "embedded": ("embedded:embedded", "Show or stop the embedded store of this machine."),
+        "gateway": ("gateway:gateway", "Serve the API of etcd v3."),
+        "demo": ("demo.command:demo", "Run a demonstration on a cluster of its own."),
+    },
+    "Maintain a cluster": {
+        "member": ("member:member", "List, add, move, replace and remove members."),
+        "transfer-leader": ("transfer_leader:transfer_leader", "Make another member the leader."),
+        "snapshot": ("snapshot:snapshot", "Back up the store, and restore it."),
+        "backup": ("backup:backup", "Keep a continuous backup, and copy keys out of it."),
+        "compact": ("compact:compact", "Delete old history."),
+    },
+    "Control access": {
+        "auth": ("auth:auth", "Require log-ins, or stop requiring them."),
+        "token": ("named_tokens:token", "Manage tokens for programs."),
+        "user": ("user:user", "Manage users and their roles."),
+        "role": ("role:role", "Manage roles and their permissions."),
+        "cert": ("cert:cert", "Create and renew TLS certificates."),
     },
     "Read and write keys": {
         "get": ("get:get", "Read keys."),
@@ -45,31 +73,6 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         ),
         "service": ("recipes.service:service", "Register and list the instances of a service."),
         "progress": ("recipes.progress:progress", "Show the progress of tasks."),
-    },
-    "See what happens": {
-        "doctor": ("jobs.doctor:doctor", "Find problems, and name the commands that help."),
-        "errors": ("jobs.errors:errors", "Count dead and retrying jobs by their error."),
-        "activity": ("jobs.activity:activity", "List who has changed what."),
-        "top": ("jobs.top:top", "Follow members, queues and workers in the terminal."),
-        "console": ("jobs.console:console", "Serve the web page for jobs."),
-        "status": ("status:status", "Show the state of every member."),
-        "health": ("health:health", "Check whether members can serve, for probes."),
-        "bench": ("bench:bench", "Measure a cluster under load."),
-        "version": ("version:version", "Print the installed version."),
-    },
-    "Maintain a cluster": {
-        "member": ("member:member", "List, add, move, replace and remove members."),
-        "transfer-leader": ("transfer_leader:transfer_leader", "Make another member the leader."),
-        "snapshot": ("snapshot:snapshot", "Back up the store, and restore it."),
-        "backup": ("backup:backup", "Keep a continuous backup, and copy keys out of it."),
-        "compact": ("compact:compact", "Delete old history."),
-    },
-    "Control access": {
-        "auth": ("auth:auth", "Require log-ins, or stop requiring them."),
-        "token": ("named_tokens:token", "Manage tokens for programs."),
-        "user": ("user:user", "Manage users and their roles."),
-        "role": ("role:role", "Manage roles and their permissions."),
-        "cert": ("cert:cert", "Create and renew TLS certificates."),
     },
 }
 """For each heading, the commands by name: `module:attribute` inside `coord.cli`, and the line."""

@@ -35,7 +35,7 @@ class ConsoleProcess:
 
     def __init__(
         self,
-        endpoints: str,
+        endpoints: str | None,
         listen: str = "127.0.0.1:0",
         *,
         options: Sequence[str] = (),
@@ -44,12 +44,13 @@ class ConsoleProcess:
         """Set the options; `start` starts the process.
 
         Args:
-            endpoints: client addresses of the cluster.
+            endpoints: client addresses of the cluster; None for the embedded store.
             listen: HOST:PORT of the page; port 0 chooses a free port.
             options: more options of the command.
             access: user, password and TLS files for the cluster.
         """
-        self._options = ("--listen", listen, "--endpoints", endpoints, *options)
+        cluster = () if endpoints is None else ("--endpoints", endpoints)
+        self._options = ("--listen", listen, *cluster, *options)
         self._access = access or Access()
         self._process: Process | None = None
         self.address = ""

@@ -71,7 +71,7 @@ def stop() -> None:
     if pid is None:
         click.echo("not running")
         return
-    _end(pid)
+    end_store(pid)
     click.echo(f"stopped process {pid}")
 
 
@@ -102,7 +102,7 @@ def restore(source: str | None, salvage: bool, **options: Any) -> None:
     if salvage and not data.is_dir():
         raise NotDone(f"{data} is missing, so there is nothing to salvage")
     if (pid := running_pid(place)) is not None:
-        _end(pid)
+        end_store(pid)
     # With the lock, no program starts the store meanwhile.
     with open(os.open(place.home / "lock", os.O_RDWR | os.O_CREAT, 0o600), "r+") as lock:
         try:
@@ -147,7 +147,7 @@ def running_pid(place: EmbeddedPlace) -> int | None:
     return None
 
 
-def _end(pid: int) -> None:
+def end_store(pid: int) -> None:
     """Send TERM and wait for the end."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)

@@ -25,6 +25,21 @@ if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
 
 EXTENSIONS = "coord.commands"
+_HINTS: dict[tuple[str | None, str], str] = {
+    (command, option): hint
+    for commands, options, hint in (
+        ("coord", "-A --app", "options follow the command: coord worker start -A shop"),
+        ("worker", "-A --app -Q --queues -c", "write coord worker start -A shop"),
+        ("start dev", "--concurrency --workers -w --threads", "write -c or --slots"),
+        ("start dev", "--loglevel -l", "write --log-level"),
+        ("start dev", "--queue -q", "write -Q or --queues"),
+        ("start", "--burst", "write --until-empty"),
+        ("start", "--beat -B --with-scheduler", "every worker runs schedules; leave it out"),
+    )
+    for command in commands.split()
+    for option in options.split()
+}
+"""Our spelling of what people are used to from other job queues, by command and option."""
 
 
 class CommandLine(click.Group):
@@ -128,6 +143,9 @@ def _extensions() -> "dict[str, EntryPoint]":
 def _one_line(error: click.ClickException) -> str:
     message = " ".join(error.format_message().split())
     context = error.ctx if isinstance(error, click.UsageError) else None
+    option = error.option_name if isinstance(error, click.NoSuchOption) else ""
+    if context is not None and (hint := _HINTS.get((context.command.name, option))):
+        message = f"No such option {option}; {hint}"
     return f"{message} (see {context.command_path} --help)" if context is not None else message
 
 
@@ -138,15 +156,14 @@ def _complain(message: str) -> None:
 @click.command(cls=CommandLine, name="coord", epilog=HELP)
 @click.version_option(VERSION, prog_name="coord")
 def main() -> None:
-    """Run and use a coord cluster.
+    """Run background jobs, and the cluster that keeps them.
 
-    Start one on this machine and use it:
+    With an App in shop.py, start a worker and the console, and send a job from another terminal:
 
     \b
-        coord up --nodes 3 --data-dir /tmp/coord-data &
-        export COORD_ENDPOINTS=tcp://127.0.0.1:7412,tcp://127.0.0.1:7422,tcp://127.0.0.1:7432
-        coord put greeting hello
-        coord get greeting
+        coord dev -A shop
+        coord job submit greet name=Ann -A shop
+        coord job list
     """
 
 

@@ -70,11 +70,20 @@ class ConfigurableCommand(click.Command):
         name: name of the command.
         table: name of the command in variables and files, one of `settings_file.TABLES`; None:
             `name`.
+        common: the names of the parameters that most people need.
         attributes: those of click.Command.
     """
 
-    def __init__(self, name: str | None, *, table: str | None = None, **attributes: Any) -> None:
+    def __init__(
+        self,
+        name: str | None,
+        *,
+        table: str | None = None,
+        common: Iterable[str] = (),
+        **attributes: Any,
+    ) -> None:
         super().__init__(name, **attributes)
+        self._common = tuple(common)
         self.table = table or name or ""
         self._prefix = f"COORD_{self.table.upper()}_"
         self._config = click.Option(
@@ -135,17 +144,21 @@ class ConfigurableCommand(click.Command):
             raise click.UsageError(_with_origins(error.format_message(), ctx), ctx) from error
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the options, each with its variable."""
-        records = []
+        """List the options, each with its variable, and the common ones first."""
+        sections: dict[str, list[tuple[str, str]]] = {"Common options": [], "Options": []}
         for option in self.get_params(ctx):
             if isinstance(option, click.Option):
                 shown = copy.copy(option)
                 if option in self.params:
                     shown.envvar = self.variables(option)
                     shown.show_envvar = True
-                records.append(shown.get_help_record(ctx))
-        with formatter.section("Options"):
-            formatter.write_dl([record for record in records if record is not None])
+                if record := shown.get_help_record(ctx):
+                    title = "Common options" if option.name in self._common else "Options"
+                    sections[title].append(record)
+        for title, records in sections.items():
+            if records:
+                with formatter.section(title):
+                    formatter.write_dl(records)
 
     def _find(self, typed: Mapping[str, Any]) -> Sources:
         """Find the other options: first in the environment, then in the file."""

@@ -47,7 +47,7 @@ from coord.django.results import (
     waiting_result,
 )
 from coord.django.running import job_function
-from coord.django.schedules import check_schedules, scheduled_tasks
+from coord.django.schedules import TaskApp, check_schedules, scheduled_tasks
 from coord.django.shortcut import take_shortcut
 from coord.django.signals import send, send_async
 from coord.django.signatures import misfit
@@ -89,7 +89,7 @@ log = logging.getLogger("coord.django")
 class _Shared:
     """What the backends of one alias share, of which Django creates one in each thread."""
 
-    def __init__(self, options: Mapping[str, Any]) -> None:
+    def __init__(self, alias: str, options: Mapping[str, Any]) -> None:
         if unknown := sorted(options.keys() - set(_OPTIONS)):
             detail = f"coord has no option {unknown[0]!r}; there are {', '.join(_OPTIONS)}"
             raise ImproperlyConfigured(detail)
@@ -104,7 +104,7 @@ class _Shared:
         self.databases: tuple[str, ...] = (named,) if isinstance(named, str) else tuple(named)
         if unknown := sorted(set(self.databases) - {DEFAULT_DB_ALIAS, *settings.DATABASES}):
             raise ImproperlyConfigured(f"databases: {unknown[0]!r} is not in DATABASES")
-        self.app = App(**given)
+        self.app = TaskApp(alias, lambda: backend_of(alias), **given)
         self.app.add_hooks(DjangoConnections(self.app))
         defaults = dict(options.get("defaults", {}))
         self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}
@@ -164,7 +164,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             if found is None or found.options != self.options:  # tests override settings
                 if found is not None:
                     found.app.close()
-                found = self._all_shared[self.alias] = _Shared(self.options)
+                found = self._all_shared[self.alias] = _Shared(self.alias, self.options)
             return found
 
     def validate_task(self, task: Any) -> None:
@@ -199,6 +199,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             TypeError, ValueError: JSON cannot hold an argument.
         """
         options = self._options_of(task)
+        self.app.job_type(task.module_path)._check_queue(options.queue)
         at = options.at and _exact_unix_ms(options.at)
         using = {"priority": task.priority, "run_after_unix_ms": at}
         using = {name: value for name, value in using.items() if value}

@@ -3,6 +3,7 @@
 from django.conf import settings
 
 from coord.django.backend import backend_of
+from coord.django.schedules import declared_schedules
 from coord.workers.facade.app import App
 
 
@@ -11,4 +12,5 @@ def __getattr__(alias: str) -> App:
         raise AttributeError(alias)
     backend = backend_of(alias)
     backend.discover()
+    declared_schedules(backend)  # so that a fault of theirs fails the import
     return backend.app

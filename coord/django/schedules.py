@@ -9,9 +9,13 @@ from django.utils.module_loading import import_string
 
 from coord.django.framework import is_task
 from coord.errors import Misuse, Refused
-from coord.workers.reconcile.plan import Change
+from coord.workers.facade.app import App
+from coord.workers.facade.declarations import Periodic
+from coord.workers.manifest.releases import digest_of
+from coord.workers.manifest.store import ManifestStore
+from coord.workers.reconcile.kind import Definition
 from coord.workers.schedules.checks import check_rule
-from coord.workers.schedules.schedule import When, rule_of
+from coord.workers.schedules.schedule import Schedule, When, rule_of
 from coord.workers.schedules.settings import checked_settings
 
 T = TypeVar("T")
@@ -26,7 +30,7 @@ def periodic(
     kwargs: Mapping[str, object] | None = None,
     **options: Any,
 ) -> Callable[[T], T]:
-    """Run a task on a schedule, which `coord_worker` stores; above or below `@task`.
+    """Run a task on a schedule, which workers store; above or below `@task`.
 
     Args:
         when: a cron line, a timedelta or a rule, as for `App.schedule`.
@@ -91,22 +95,38 @@ def declared_schedules(backend: Any) -> dict[str, tuple[Any, Mapping[str, Any]]]
     return found
 
 
-def apply_schedules(backend: Any) -> list[Change]:
-    """Store the schedules of a backend, and remove its former ones; see `App.applying`.
+class TaskApp(App):
+    """The application of a backend, whose declarations include the periodic tasks."""
 
-    Raises:
-        Refused: the task of a stored schedule cannot be imported here; nothing was changed.
-    """
-    if skipped := tuple(f"{name}." for name in backend.discover()):
-        for each in backend.app.schedules.list():
-            if (path := each.schedule.job.name).startswith(skipped):  # it would count as deleted
-                raise Refused(f"schedule {each.schedule.name}: {path} cannot be imported")
-    declared = declared_schedules(backend)
-    with backend.app.applying(f"django.{backend.alias}") as changes:
-        for name, (task, entry) in declared.items():
+    def __init__(self, alias: str, backend: Callable[[], Any], **settings: Any) -> None:
+        super().__init__(**settings)
+        self._alias = alias
+        self._backend = backend  # each thread has its own
+
+    def _check_always_imported(self) -> None:
+        """Check nothing, because every worker discovers the same modules."""
+
+    @property
+    def _release(self) -> tuple[str, str]:
+        found = declared_schedules(self._backend())
+        declared: dict[str, object] = {" ".join(key): it for key, it in self._declared.items()}
+        declared |= {name: (task.module_path, entry) for name, (task, entry) in found.items()}
+        return f"django.{self._alias}", digest_of(self._alias, declared)
+
+    async def _definitions(self, manifests: ManifestStore) -> list[Definition[Any]]:
+        """Raise Refused if the task of a stored schedule cannot be imported."""
+        backend = self._backend()
+        if skipped := tuple(f"{name}." for name in backend.discover()):
+            for each in await manifests.stored():
+                path = each.value.job.name if isinstance(each.value, Schedule) else ""
+                if path.startswith(skipped):  # it would count as deleted
+                    raise Refused(f"schedule {each.name}: {path} cannot be imported")
+        found = await super()._definitions(manifests)
+        for name, (task, entry) in declared_schedules(backend).items():
             call = backend.call_of(task, entry.get("args", ()), entry.get("kwargs", {}))
-            backend.app.schedule(name, entry["when"], call, zone=_zone(entry), **_others(entry))
-    return list(changes)
+            periodic = Periodic(entry["when"], call, _zone(entry), _others(entry))
+            found.append(self._periodic_definition(manifests, name, periodic))
+        return found
 
 
 def _check(name: str, entry: Mapping[str, Any]) -> None:

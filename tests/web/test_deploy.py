@@ -21,11 +21,10 @@ SETTINGS = """
     TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": OPTIONS}}
 """
 HEAD = """
-    import functools, sys
+    import functools
     from coord.django import periodic
     from coord.django.framework import MAIN
     task = MAIN.root.task
-    vars(sys.modules["__main__"]).update(GONE_S=0)  # of the program that waits to take over
 
     def decorated(function):
         @functools.wraps(function)
@@ -74,7 +73,7 @@ class Deploy:
         return self._start("-m", "django", *arguments, cwd=self._folder / release, **settings)
 
     def worker(self, release):
-        process = self.manage(release, "coord_worker", "--", "-c", "1", "-n", release)
+        process = self.manage(release, "coord_worker", "--", "-c1", "--ttl=3", "-n", release)
         self.until(lambda: release in [each.name for each in self._workers()])
         return process
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.headers import MODULE
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.options import ARGS, JobOptions, Unique
@@ -51,7 +52,12 @@ def new_job(
 
 
 def _job_builder(
-    name: str, options: JobOptions, now_unix_ms: int, checked: bool, codecs: Codecs | None
+    name: str,
+    options: JobOptions,
+    now_unix_ms: int,
+    checked: bool,
+    codecs: Codecs | None,
+    module: str = "",
 ) -> Callable[[dict[str, object]], NewJob]:
     """Do the part of `new_job` that needs no arguments; return the function that does the rest."""
     unique, limits = options.unique, with_order(options.limits, options.order)
@@ -68,6 +74,8 @@ def _job_builder(
         group=options.group,
         checked=checked,
     )
+    if module:
+        job = replace(job, headers={**job.headers, MODULE: module})
     if 0 < job.expires_unix_ms <= job.due_unix_ms:
         early_ms = job.due_unix_ms - job.expires_unix_ms
         detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
@@ -135,6 +143,7 @@ class Call(Generic[R_co]):
         checked: whether the arguments were checked against the function.
         codecs: those of its application, if that has any.
         created_unix_ms: the time from which its job counts as enqueued; 0 for when it is.
+        module: the module to note in a header of its job, if any; see `namesakes`.
     """
 
     name: str
@@ -144,6 +153,7 @@ class Call(Generic[R_co]):
     checked: bool = False
     codecs: Codecs | None = attrs.field(default=None, eq=False, repr=False)
     created_unix_ms: int = attrs.field(default=0, repr=False)
+    module: str = attrs.field(default="", eq=False, repr=False)
 
     def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
         """Return the call with further headers, which replace those of the same names."""
@@ -157,13 +167,12 @@ class Call(Generic[R_co]):
             BadArguments, Misuse: see `new_job`.
             StorageUnavailable: a large argument cannot be stored now.
         """
-        return new_job(
-            self.name,
-            self.options,
-            self.args,
-            self.created_unix_ms or now_unix_ms,
-            checked=self.checked,
-            codecs=self.codecs,
+        return self._builder(now_unix_ms)(self.args)
+
+    def _builder(self, now_unix_ms: int) -> Callable[[dict[str, object]], NewJob]:
+        since_unix_ms = self.created_unix_ms or now_unix_ms
+        return _job_builder(
+            self.name, self.options, since_unix_ms, self.checked, self.codecs, self.module
         )
 
 
@@ -172,11 +181,7 @@ def new_jobs(calls: Iterable[Call[Any]], now_unix_ms: int) -> list[NewJob]:
     jobs: list[NewJob] = []
     for _, group in groupby(calls, _all_but_args):
         alike = list(group)
-        first = alike[0]
-        created_unix_ms = first.created_unix_ms or now_unix_ms
-        build = _job_builder(
-            first.name, first.options, created_unix_ms, first.checked, first.codecs
-        )
+        build = alike[0]._builder(now_unix_ms)
         jobs += [build(call.args) for call in alike]
     return jobs
 

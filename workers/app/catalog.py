@@ -191,6 +191,8 @@ class Catalog:
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
         options = (found.options if found else JobOptions()).changed(changes)
         is_checked = bool(self.checks and self.app and self.app.find(name))
+        if is_checked and self.app:
+            self.app.job_type(name)._check_queue(options.queue)
         return Call(name, dict(args), options, checked=is_checked, codecs=self.codecs(name))
 
     def check_params(self, params: Mapping[str, object]) -> None:

@@ -22,6 +22,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
 from coord.workers.app.call import Call, unique_hash
 from coord.workers.app.context import refuse_in_body
+from coord.workers.app.habits import OF_FUNCTION, missing_attribute, refuse_foreign_options
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
@@ -30,6 +31,7 @@ from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.option_types import OptionChanges
 from coord.workers.jobs.options import ARGS, JobOptions
+from coord.workers.jobs.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 
 P = ParamSpec("P")
@@ -70,6 +72,9 @@ class JobType(Generic[P, R]):
         function: Callable[..., Any],
         signature: Signature,
         options: JobOptions,
+        *,
+        queues: tuple[str, ...] = (),
+        module: str = "",
     ) -> None:
         # The attributes of the function remain available, except those that JobType has itself.
         for each, value in getattr(function, "__dict__", {}).items():
@@ -81,6 +86,8 @@ class JobType(Generic[P, R]):
         self.name = name
         self.function = function
         self.default_options = options
+        self._queues = queues
+        self._module = module
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Call the function directly, in this process; pass its context if it takes one."""
@@ -91,6 +98,11 @@ class JobType(Generic[P, R]):
         """The application that has declared it."""
         return self._app
 
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            return missing_attribute(self, name, OF_FUNCTION)
+
     def __repr__(self) -> str:
         return f"<job {self.name}>"
 
@@ -98,10 +110,25 @@ class JobType(Generic[P, R]):
         """Return the same job function with some options changed, for one call or for many.
 
         Raises:
-            Misuse: an option does not exist, or its value is invalid.
+            Misuse: an option does not exist, or its value is invalid, or the application binds
+                the function to other queues.
         """
+        refuse_foreign_options(changes)
         options = self.default_options.changed(changes)
-        return JobType(self._app, self.name, self.function, self.signature, options)
+        self._check_queue(options.queue)
+        return JobType(
+            self._app,
+            self.name,
+            self.function,
+            self.signature,
+            options,
+            queues=self._queues,
+            module=self._module,
+        )
+
+    def _check_queue(self, queue: str) -> None:
+        if fault := queue_fault(self.name, self._queues, queue):
+            raise Misuse(fault, ErrorCode.INVALID_OPTION)
 
     def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
         """Return a checked call, to be enqueued with others or spawned.
@@ -111,7 +138,7 @@ class JobType(Generic[P, R]):
         """
         plain = self.signature.bind(args, kwargs)
         returns, codecs = self.signature.returns, self._app.codecs
-        return Call(self.name, plain, self.default_options, returns, True, codecs)
+        return Call(self.name, plain, self.default_options, returns, True, codecs, 0, self._module)
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Enqueue a job, blocking; see `enqueue_async`."""
@@ -181,6 +208,16 @@ _BOUND = ("self", "cls")
 
 
 RunIn = Literal["child", "thread", "loop"]
+
+
+def queue_fault(name: str, allowed: tuple[str, ...], queue: str) -> str:
+    """Return why a function that is bound to some queues does not run from one; "" if it does."""
+    if not allowed or best_match(allowed, queue) is not None:
+        return ""
+    return (
+        f"{name} does not run from the queue {queue}: bind_queues allows only "
+        f"{', '.join(allowed)}; declare that queue, or App(bind_queues={{{name!r}: [{queue!r}]}})"
+    )
 
 
 def name_of(function: object, given: str | None) -> str:
@@ -267,6 +304,9 @@ class Origin:
         name = (getattr(found, "__module__", ""), getattr(found, "__qualname__", ""))
         names = getattr(found, "__globals__", {})
         return cls(name, getattr(found, "__code__", None), names.get("__spec__"))
+
+    def __str__(self) -> str:
+        return ".".join(self._name)
 
     def replaces(self, former: "Origin") -> bool:
         """Tell whether this is the same code run again; other code of that name is a mistake."""

@@ -13,7 +13,7 @@ from collections.abc import (
 from contextlib import aclosing, contextmanager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 import msgspec
 from attrs import frozen
@@ -27,6 +27,7 @@ from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, refuse_in_body, report_wait
 from coord.workers.app.driven import driven
+from coord.workers.app.habits import OF_HANDLE, missing_attribute
 from coord.workers.app.timeouts import explained
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async
@@ -67,6 +68,11 @@ class AsyncJobHandle(Generic[R]):
         self.returns = returns  #: the annotated return type of its function
         self.id = job_id
         self.is_kept = is_kept  #: False if its ending is known not to be stored
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            return missing_attribute(self, name, OF_HANDLE)
 
     async def status(self) -> JobStatus:
         """Return the current state of the job.
@@ -258,6 +264,11 @@ class JobHandle(Generic[R]):
         self.id = handle.id
         self.is_kept = handle.is_kept
         self.codecs = handle.codecs
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            return missing_attribute(self, name, OF_HANDLE)
 
     def status(self) -> JobStatus:
         """See AsyncJobHandle.status."""

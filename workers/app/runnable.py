@@ -36,7 +36,9 @@ from coord.workers.app.context import (
     Snooze,
     part_of,
 )
+from coord.workers.app.function import queue_fault
 from coord.workers.app.hooks import Hooks, as_blocking, seeing_calls
+from coord.workers.app.namesakes import namesake_fault
 from coord.workers.app.published import with_declaration
 from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
@@ -44,9 +46,9 @@ from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable,
 from coord.workers.codecs.failures import decode_failure_args
 from coord.workers.errors import BadArguments
 from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.headers import MODULE
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
-from coord.workers.jobs.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.results import named_results, read_named
 
@@ -80,6 +82,7 @@ class Runnable:
         handles_events: whether its jobs come from the steward, which cannot seal them.
         restartable, exclusive: see `App.job`.
         unprotected: the protections that are off in its application.
+        module: the module of the function; "" if it was given its name.
     """
 
     run_in: str
@@ -101,6 +104,7 @@ class Runnable:
     restartable: bool = True
     unprotected: tuple[str, ...] = ()
     exclusive: bool = False
+    module: str = ""
     _store: Callable[[], Awaitable[JobStore]] | None = None
 
     @property
@@ -185,11 +189,11 @@ class Runnable:
         self, running: Running, args: Mapping[str, object]
     ) -> tuple[Context, list[object], dict[str, object]]:
         """Return the context of an attempt, and the positional and named arguments."""
-        if self.queues and best_match(self.queues, running.queue) is None:
-            raise NoRetry(
-                f"{running.name} does not run from the queue {running.queue}: bind_queues allows "
-                f"only {', '.join(self.queues)}"
-            )
+        if self.queues and (fault := queue_fault(running.name, self.queues, running.queue)):
+            raise NoRetry(fault)
+        called = running.job.headers.get(MODULE, self.module) if self.module else ""
+        if called != self.module and (fault := namesake_fault(running.name, called, self.module)):
+            raise NoRetry(fault)
         flow = self._signature.flow
         try:
             positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)

@@ -24,6 +24,7 @@ import msgspec
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.hooks import enter_process
 from coord.workers.child.attempt import loaded
+from coord.workers.child.breakpoints import explain_breakpoints
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_concurrently
@@ -59,6 +60,7 @@ def main(arguments: list[str]) -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
         signal.signal(number, _pass_over)
     reset_signals_in_forks()
+    explain_breakpoints()
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
     signal.signal(signal.SIGTERM, channel.on_term)
     logs = JobLogs(as_json="--json" in arguments)

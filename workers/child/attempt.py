@@ -461,11 +461,14 @@ def loaded(functions: Functions) -> Loaded:
         batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
     if isinstance(functions, App):
+        source, digest = functions._release
         return msgspec.structs.replace(
             message,
             queues=functions.queues,
             space=functions.places.space,
-            endpoints=functions.endpoints,
+            connection=functions._connection,
+            source=source,
+            digest=digest,
             declared_in=sendable(functions._declared_in),
             covers_output=functions.codecs is not None and functions.codecs.covers_output,
         )

@@ -1,10 +1,10 @@
 """The application object, put together from its parts."""
 
+from coord.workers.facade.declarations import Declarations
 from coord.workers.facade.event_handlers import EventHandlers
-from coord.workers.facade.schedules import Schedules
 
 
-class App(EventHandlers, Schedules):
+class App(EventHandlers, Declarations):
     """The job functions of one application, and its connections to a cluster.
 
         app = App()

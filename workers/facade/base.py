@@ -1,6 +1,7 @@
 """The settings, hooks and connections of an application, on which its other parts build."""
 
 import asyncio
+import inspect
 import logging
 import os
 import sys
@@ -18,6 +19,7 @@ from contextlib import (
 )
 from types import TracebackType
 from typing import (
+    TYPE_CHECKING,
     Any,
     ClassVar,
     Self,
@@ -28,9 +30,10 @@ from typing import (
 from weakref import WeakKeyDictionary
 
 from coord import aio
+from coord.client.connection import Connection
 from coord.client.credentials import Access
 from coord.client.ops import Text, key_bytes
-from coord.client.settings import ReadFrom, endpoints_from
+from coord.client.settings import REQUIRED, ReadFrom, endpoints_from
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.context import body_here
@@ -38,6 +41,7 @@ from coord.workers.app.function import (
     JobType,
     Origin,
 )
+from coord.workers.app.habits import OF_APP, missing_attribute, refuse_unknown_settings
 from coord.workers.app.hooks import Hooks, checked_hooks
 from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.app.runnable import Runnable
@@ -47,9 +51,10 @@ from coord.workers.codecs.sealing import sealer
 from coord.workers.events.subscription import Subscription
 from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
-from coord.workers.facade.project import calling_file, claim_space
+from coord.workers.facade.project import calling_file, calling_modules, claim_space
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
+from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern
 from coord.workers.jobs.store import JobStore
 
@@ -71,6 +76,7 @@ class AppBase(HidesPlumbing):
         self,
         endpoints: str | Iterable[str] | None = None,
         *,
+        name: str | None = None,
         space: Text = SPACE_DEFAULT,
         hooks: Iterable[Hooks] = (),
         timer: Timer | None = None,
@@ -87,7 +93,9 @@ class AppBase(HidesPlumbing):
 
         Args:
             endpoints: as for `coord.connect`. None: COORD_ENDPOINTS, else the embedded store of
-                this machine. Workers and commands use them unless they are given others.
+                this machine.
+            name: tells what it declares from what other applications of its space declare. None:
+                the name of the module that creates it.
             space: the prefix of all its keys; applications and workers with the same space share
                 queues.
             hooks: code to run around every job; the first hook is the outermost.
@@ -108,9 +116,17 @@ class AppBase(HidesPlumbing):
                 `strict` those of its functions.
             strict: turn on all protections: `bind_queues`, `outbox_queues`, `required` and
                 `covers_output` of its Encryption, and `--known` of commands that name it.
-            access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
-                their own options and environment instead.
+            access: `user`, `password`, `cacert` and so on, as for `coord.connect`.
+
+        Workers and commands use the addresses, log-in and certificates that the application has
+        after its import, as far as their own options and variables leave them open.
+
+        Raises:
+            Misuse: an argument is unknown or invalid.
         """
+        _check_connection(endpoints, access)
+        self._module = calling_modules()[0]
+        self._name = self._module if name is None else check_name("application", name)
         self.places = KeyLayout(key_bytes(space))
         self.timer = timer or WallTimer()
         self._hooks = checked_hooks(hooks)
@@ -136,6 +152,11 @@ class AppBase(HidesPlumbing):
         self._subscriptions: dict[str, Subscription] = {}
         self._origins: dict[str, Origin] = {}
 
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            return missing_attribute(self, name, OF_APP)
+
     def configure(
         self,
         endpoints: str | Iterable[str] | None = None,
@@ -151,6 +172,7 @@ class AppBase(HidesPlumbing):
             Misuse: an address is invalid, or an event loop is still connected with other settings;
                 nothing is changed.
         """
+        _check_connection(endpoints, access)
         named = self.endpoints if endpoints is None else endpoints_from(endpoints or None, {})
         places = self.places if space is None else KeyLayout(key_bytes(space))
         merged: Access = {**self._access, **access}
@@ -166,6 +188,11 @@ class AppBase(HidesPlumbing):
             Misuse: an address is invalid.
         """
         return endpoints_from(self._endpoints or None, {})
+
+    @property
+    def _connection(self) -> Connection:
+        """What it would connect with now."""
+        return Connection.of(",".join(self.endpoints) or None, self._access, os.environ)
 
     @property
     def outbox_queues(self) -> tuple[str, ...] | None:
@@ -287,6 +314,24 @@ class AppBase(HidesPlumbing):
         if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
             logging.getLogger("coord.workers").warning(warning)
         return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
+
+
+def _check_connection(endpoints: object, access: Iterable[str]) -> None:
+    """Refuse an unknown argument, and the name or broker that other libraries take first."""
+    if unknown := [name for name in access if name not in Access.__annotations__]:
+        takers = (AppBase.__init__, aio.connect)
+        known = [name for each in takers for name in inspect.signature(each).parameters]
+        known = [
+            name for name in (*known, *Access.__annotations__) if name not in ("self", "access")
+        ]
+        refuse_unknown_settings(unknown, list(dict.fromkeys(known)))
+    if isinstance(endpoints, str) and endpoints.strip().lower() not in ("", REQUIRED):
+        if ":" not in endpoints:
+            detail = f"{endpoints!r:.100} is no address such as tcp://host:7412; for a name, write"
+            raise Misuse(f"{detail} App(name=...)", ErrorCode.INVALID_OPTION)
+        if endpoints.startswith(("redis", "amqp")) and "://" in endpoints.partition(",")[0]:
+            detail = "coord needs no broker; leave its URL out, or give tcp://host:7412"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 def _modules(given: Iterable[str]) -> tuple[str, ...]:

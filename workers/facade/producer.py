@@ -6,6 +6,7 @@ import logging
 import sys
 from collections.abc import (
     AsyncGenerator,
+    Callable,
     Iterable,
     Iterator,
     Sequence,
@@ -42,6 +43,25 @@ from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., object])
+
+
+def _check_call(call: object, has_more: bool = False) -> None:
+    if has_more or not isinstance(call, Call):
+        name = getattr(call, "__name__", "function")
+        detail = f"app.enqueue takes one call; write {name}.enqueue(...), or {name}.call(...)"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+def _takes_a_call(method: F) -> F:
+    """Refuse a function with its arguments, as RQ takes them, in plain words."""
+
+    @functools.wraps(method)
+    def checked(self: object, call: object, *args: object, **kwargs: object) -> object:
+        _check_call(call, bool(args or kwargs))
+        return method(self, call)
+
+    return cast("F", checked)
 
 
 class Producer(AppBase):
@@ -51,6 +71,7 @@ class Producer(AppBase):
 
     async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
         """Enqueue a call; see `JobType.enqueue_async`."""
+        _check_call(call)
         if body_here.get() is not None:
             return (await self.enqueue_many_async([call]))[0]
         if not (hooks := self.hooks):
@@ -61,6 +82,7 @@ class Producer(AppBase):
             sending.ids = [handle.id]
         return handle
 
+    @_takes_a_call
     def enqueue(self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, blocking."""
         if body_here.get() is not None:

@@ -28,6 +28,18 @@ def calling_file() -> str:
     return ""
 
 
+def calling_modules() -> list[str]:
+    """Return the modules on the call stack that are not coord's, up to one that is being run."""
+    frame: FrameType | None = sys._getframe()
+    modules = []
+    while frame is not None:
+        name, is_top = str(frame.f_globals.get("__name__")), frame.f_code.co_name == "<module>"
+        if is_top or not name.startswith("coord."):
+            modules.append(name)
+        frame = None if is_top else frame.f_back
+    return modules or [""]
+
+
 def _is_installed(file: str) -> bool:
     homes = (sys.prefix + os.sep, sys.base_prefix + os.sep)
     return file.startswith(homes) or "site-packages" in file

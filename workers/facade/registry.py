@@ -14,6 +14,7 @@ from typing import (
     Protocol,
     TypeVar,
     Unpack,
+    cast,
     overload,
 )
 
@@ -33,6 +34,7 @@ from coord.workers.app.function import (
     place_of,
     version_of,
 )
+from coord.workers.app.habits import refuse_foreign_options
 from coord.workers.app.runnable import Runnable, conducted
 from coord.workers.errors import UnknownFunction
 from coord.workers.facade.producer import Producer
@@ -172,6 +174,10 @@ class Registry(Producer):
                 generator, or has arguments without names. If the same code is run again, as in a
                 notebook, the new function replaces the old one.
         """
+        refuse_foreign_options(options)
+        if isinstance(cast("object", function), str):
+            detail = f'app.job({function!r:.100}): name the option, as in @app.job(queue="mail")'
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         given = JobOptions().changed(options)
         hopeless, bugs = _error_types(no_retry_for), _error_types(suspend_for, "suspend_for")
         undoing = None if undo_for is None else _error_types(undo_for, "undo_for")
@@ -211,7 +217,7 @@ class Registry(Producer):
                 exclusive=exclusive,
                 store=self.store,
             )
-            return self._add(JobType(self, job_name, function, signature, given), runnable)
+            return self._add(job_name, function, signature, given, runnable, name is None)
 
         return declare if function is None else declare(function)
 
@@ -313,7 +319,7 @@ class Registry(Producer):
                 batch=batch,
                 store=self.store,
             )
-            return self._add(JobType(self, job_name, function, batch.signature, given), runnable)
+            return self._add(job_name, function, batch.signature, given, runnable, name is None)
 
         return declare
 
@@ -353,18 +359,34 @@ class Registry(Producer):
         name = name_of(function, given)
         check_function(name, function)
         if name in self._jobs and not Origin.of(function).replaces(self._origins[name]):
-            raise Misuse(f"there is a job {name!r} already", ErrorCode.INVALID_OPTION)
+            detail = (
+                f"there is a job {name!r} already, {self._origins[name]}; give it or "
+                f"{Origin.of(function)} another name with @app.job(name=...)"
+            )
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return name
 
-    def _add(self, job: JobType[..., Any], runnable: Runnable) -> JobType[..., Any]:
-        self._jobs[job.name] = job
-        if (further := self._further_queues) is not None:
-            queues = (job.default_options.queue, *further.get(job.name, ()))
-            runnable = evolve(runnable, queues=queues)
-        self._runnables[job.name] = evolve(
-            runnable, options=job.default_options, unprotected=self._unprotected
+    def _add(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        signature: Signature,
+        options: JobOptions,
+        runnable: Runnable,
+        has_own_name: bool,
+    ) -> JobType[..., Any]:
+        further = self._further_queues
+        queues = () if further is None else (options.queue, *further.get(name, ()))
+        module = str(getattr(function, "__module__", "")) if has_own_name else ""
+        # Every worker imports the module of the App, so it would refuse a namesake of its jobs.
+        noted = "" if module in (self._module, "__main__") else module
+        job = self._jobs[name] = JobType(
+            self, name, function, signature, options, queues=queues, module=noted
         )
-        self._origins[job.name] = Origin.of(job.function)
+        self._runnables[name] = evolve(
+            runnable, options=options, queues=queues, unprotected=self._unprotected, module=module
+        )
+        self._origins[name] = Origin.of(function)
         return job
 
 

@@ -1,6 +1,6 @@
-"""Declares the schedules of an application."""
+"""Stores the schedules that a program sets, singly or as one source."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any, Unpack, cast
 from zoneinfo import ZoneInfo
@@ -19,13 +19,15 @@ from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_f
 from coord.workers.schedules.setting_types import ScheduleSettings
 
 if TYPE_CHECKING:
+    from coord.workers.app.catalog import Catalog
     from coord.workers.manifest.store import ManifestStore
+    from coord.workers.reconcile.kind import Definition
     from coord.workers.reconcile.plan import Change
     from coord.workers.reconcile.reconciler import Collected
 
 
 class Schedules(Stores):
-    """The methods of `App` that declare schedules."""
+    """The methods of `App` that store schedules."""
 
     async def schedule_async(
         self,
@@ -41,6 +43,7 @@ class Schedules(Stores):
     ) -> int:
         """Enqueue a call, or start a pipeline, whenever it is due.
 
+        This writes to the cluster at once; for a schedule that is part of the code, use `periodic`.
         Programs can call this at every start. It changes only the settings that have changed since
         the last call, so what people have edited, paused or removed stays so. Where both have
         changed one setting, the edit stays, and the conflict is logged and recorded.
@@ -65,31 +68,17 @@ class Schedules(Stores):
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
         from coord.workers.reconcile.reconciler import collect  # late, as in `Stores`
-        from coord.workers.schedules.settings import OF_THE_EDIT, checked_settings, with_settings
 
         refuse_in_body("app.schedule()")
-        if isinstance(call, JobType):
-            call = call.call()
-        rule, hooks = rule_of(when, str(zone)), (*self.hooks, _Untraced()) if self.hooks else ()
-        if isinstance(call, Pipeline):
-            schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule)
-        else:
-            call = evolve(hooked(call, hooks), codecs=call.codecs or self.codecs)
-            schedule = schedule_for(name, rule, call.new_job(0))
         manifests = await self._manifests()
-        kind, why = manifests.schedules, why or settings.get("note", "")
-        stated = checked_settings(
-            {each: value for each, value in settings.items() if each not in OF_THE_EDIT}
+        given = call.call() if isinstance(call, JobType) else call
+        definition = self._definition(
+            manifests, name, when, given, str(zone), by=by, why=why, overwrite=overwrite, **settings
         )
-        if again := stated.keys() & {"cron", "every_ms", "at", "job", "args", "pipeline"}:
-            detail = f"schedule {name}: {min(again)} is given by `when` or `call` already"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
-        schedule = with_settings(name, schedule, stated, kind.catalog)
-        definition = kind.definition(schedule, stated, overwrite=overwrite, by=by, why=why)
         if collect(definition):
             return 0
         await manifests.reconciler.declare(definition)
-        return (await kind.desk.read(name))[1]
+        return (await manifests.schedules.desk.read(name))[1]
 
     def schedule(
         self,
@@ -151,6 +140,31 @@ class Schedules(Stores):
             yield changes
         changes += await self._apply(source, collected, overwrite=overwrite, by=by, why=why)
 
+    def _definition(
+        self,
+        manifests: "ManifestStore",
+        name: str,
+        when: When,
+        call: Call[Any] | Pipeline,
+        zone: str,
+        /,
+        *,
+        by: str = "",
+        why: str = "",
+        overwrite: bool = False,
+        **settings: Any,
+    ) -> "Definition[Schedule]":
+        """Return a checked schedule, after hooks and codecs."""
+        rule, hooks = rule_of(when, zone), (*self.hooks, _Untraced()) if self.hooks else ()
+        if isinstance(call, Pipeline):
+            schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule)
+        else:
+            call = evolve(hooked(call, hooks), codecs=call.codecs or self.codecs, module="")
+            schedule = schedule_for(name, rule, call.new_job(0))
+        kind, why = manifests.schedules, why or settings.get("note", "")
+        schedule, stated = with_stated(schedule, settings, kind.catalog)
+        return kind.definition(schedule, stated, overwrite=overwrite, by=by, why=why)
+
     async def _apply(self, source: str, collected: "Collected", **settings: Any) -> list["Change"]:
         from coord.workers.reconcile.reconciler import collect, log_drift
 
@@ -168,6 +182,21 @@ class Schedules(Stores):
         from coord.workers.manifest.store import ManifestStore
 
         return ManifestStore(await self.store(), Catalog(cast("Application", self)))
+
+
+def with_stated(
+    schedule: Schedule, settings: Mapping[str, Any], catalog: "Catalog"
+) -> tuple[Schedule, dict[str, Any]]:
+    """Return a schedule with the further settings of its declaration, and those when checked."""
+    from coord.workers.schedules.settings import OF_THE_EDIT, checked_settings, with_settings
+
+    stated = checked_settings(
+        {each: value for each, value in settings.items() if each not in OF_THE_EDIT}
+    )
+    if again := stated.keys() & {"cron", "every_ms", "at", "job", "args", "pipeline"}:
+        detail = f"schedule {schedule.name}: {min(again)} is given by `when` or `call` already"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return with_settings(schedule.name, schedule, stated, catalog), stated
 
 
 class _Untraced(Hooks):

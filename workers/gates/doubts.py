@@ -58,8 +58,11 @@ async def _unknown_names(
     found = []
     for queue in sorted({leaf.queue for leaf in about_queues} - served):
         if not best_match(patterns, queue) and not await _has_jobs(client, places, queue):
-            text = f"queue {queue!r} has no job and no living worker"
-            found.append(text + _similar(queue, served))
+            similar = _similar(queue, served)
+            if not any(each.worker.runs(queue) for each in living):
+                found.append(f"queue {queue!r} has no job and no living worker{similar}")
+            elif similar:  # a worker for "*" also serves a misspelt name
+                found.append(f"queue {queue!r} has no job{similar}")
     functions = {name for each in living if each.known for name in each.known.functions}
     for leaf in about_queues:
         if isinstance(leaf, Arrived) and functions and leaf.function not in ("", *functions):

@@ -13,6 +13,7 @@ TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage", "sentry-trace
 SCHEDULE_RULE = "coord-schedule-rule"  # as JSON, in each job that a schedule has enqueued
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
+MODULE = "coord-module"  # of the called function, unless that also creates the application
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _TAG = "@headers "
 

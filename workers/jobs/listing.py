@@ -1,6 +1,8 @@
 """Lists the jobs of a queue, in pages of bounded size."""
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Set
+from heapq import nlargest
 from itertools import groupby
 
 from attrs import frozen
@@ -8,7 +10,8 @@ from attrs import frozen
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.model import KeyValue
-from coord.recipes.parts.paging import read_page
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.paging import Pages, read_page
 from coord.workers.jobs.job import JobId, ending_prefix, is_done
 from coord.workers.jobs.lookup import JobStatus, ended, holder_of, status_from_key
 from coord.workers.jobs.names import check_name
@@ -68,6 +71,41 @@ async def first_jobs(
                 if first not in looked_for:
                     break
         jobs += [each for some in found.values() for each in some][:left]
+    return jobs
+
+
+async def newest_jobs(
+    site: Site,
+    queues: Iterable[str],
+    states: Set[State],
+    limit: int,
+    wanted: Callable[[JobStatus], bool],
+) -> list[JobStatus]:
+    """Return the matching jobs that were enqueued last, newest first; the states share a place."""
+    jobs: list[JobStatus] = []
+    for queue in queues:
+        prefix = place_of(site, queue, next(iter(states)))
+        end: bytes | None = ops.prefix_end(prefix)
+        while end is not None:  # once for each priority with that many jobs
+            pages = Pages(
+                site.client,
+                prefix,
+                end,
+                limit=min(limit, PAGE_JOBS),
+                most=PAGE_JOBS_MAX,
+                sort_order=SortOrder.DESCEND,
+                value_prefix=ending_prefix(states),
+            )
+            end, by_rank = None, Counter[bytes]()
+            async for page in pages:
+                for kv in page.kvs:
+                    if (found := found_at(queue, states, prefix, kv)) and wanted(found):
+                        jobs.append(found)
+                        by_rank[kv.key[: len(prefix) + 1]] += 1
+                if page.more and by_rank[rank := page.kvs[-1].key[: len(prefix) + 1]] >= limit:
+                    end = rank
+                    break
+            jobs = nlargest(limit, jobs, key=lambda each: each.id.item[1:])
     return jobs
 
 

@@ -25,6 +25,7 @@ class ManifestStore:
 
     def __init__(self, jobs: JobStore, catalog: Catalog) -> None:
         self._site = client, places, timer = jobs.client, jobs.places, jobs.site.timer
+        self.client = client
         self.reconciler = Reconciler(client, places, jobs.activity)
         self.limits = LimitKind(client, places)
         self.quotas = QuotaKind(client, places)

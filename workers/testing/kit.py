@@ -57,6 +57,7 @@ class _Common:
     """The common part of both kits; `_world` exists while the kit is entered."""
 
     _world: KitWorld
+    _has_declarations = True
 
     def __init__(
         self,
@@ -93,10 +94,18 @@ class _Common:
             self._app,
             self._start,
             self._patience_s,
-            driver,
+            driver.place if driver else None,
+            host=driver.host if driver else None,
             check_flows=self._check_flows,
             is_eager=self._is_eager,
         )
+
+    async def _store_declarations(self) -> None:
+        """Store the periodic jobs, gates and limits that the application declares."""
+        app = self._app
+        manifests = await app._manifests()
+        if self._has_declarations and (declared := await app._definitions(manifests)):
+            await manifests.apply(app._release[0], declared)
 
     async def _report_failures(self, *, may_raise: bool = True) -> None:
         """Raise or log the failures that the test has not looked at."""
@@ -162,6 +171,7 @@ class Kit(_Common):
             stack.callback(self._driver.close)
             stack.enter_context(_entered(self._app, self._world, self._portal))
             stack.enter_context(enter_process(self._app.hooks, self._driver.drive))
+            self._driver.drive(self._store_declarations())
             self._leaving = stack.pop_all()
         return self
 
@@ -264,6 +274,7 @@ class AsyncKit(_Common):
                     stack.enter_context(around)
                 else:
                     await stack.enter_async_context(around)
+            await self._store_declarations()
             self._leaving = stack.pop_all()
         return self
 

@@ -53,7 +53,7 @@ class KitFunctions:
             return None
         failures, stops = self._failures.get(name, deque()), self._stops.get(name, deque())
         runnable = attrs.evolve(found, timer=self._timer)
-        return KitFunction(runnable, failures, self.failed_on_purpose, stops, self._inspector)
+        return KitFunction(runnable, failures, stops, self._inspector, self.failed_on_purpose)
 
     def fail_next(self, name: str, error: BaseException, times: int) -> None:
         """Let the next attempts of a job function raise `error` instead of running.
@@ -76,9 +76,9 @@ class KitFunction:
 
     _runnable: Runnable
     _failures: deque[BaseException]
-    _on_purpose: set[str]
     _stops: deque[int] = attrs.Factory(deque)
     _inspector: Inspector | None = None
+    _on_purpose: set[str] = attrs.Factory(set)
 
     @property
     def run_in(self) -> str:

@@ -21,8 +21,7 @@ from coord.workers.facade.app import App
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.testing.kit_calls import Driver
+from coord.workers.testing.inline_children import InlineChildPool, Place
 from coord.workers.testing.kit_failures import Failures, JobFailure, error_about
 from coord.workers.testing.kit_flows import FlowInspector
 from coord.workers.testing.kit_functions import KitFunctions
@@ -40,6 +39,7 @@ TURNS = 1_000  # iterations without a request, if some task is always ready
 NAME = "kit"
 _STUCK = "nothing is left to be done now; time has to pass: see advance()"
 R = TypeVar("R")
+Host = Callable[[Coroutine[Any, Any, Any]], Coroutine[Any, Any, Any]]
 _is_answered = ContextVar("whether the world runs for this task", default=False)
 
 
@@ -59,8 +59,9 @@ class KitWorld:
         app: App,
         start: str,
         patience_s: float,
-        driver: Driver | None = None,
+        place: Place | None = None,
         *,
+        host: Host | None = None,
         check_flows: bool = True,
         is_eager: bool = False,
     ) -> None:
@@ -70,8 +71,9 @@ class KitWorld:
             app: the application whose jobs are run.
             start: the initial time in ISO 8601 format, in UTC unless it has an offset.
             patience_s: how many real seconds a coroutine may wait without a request to the store.
-            driver: has the event loop, and runs functions other than coroutines; None for the
-                loop of the test, and threads.
+            place: runs functions other than coroutines; None for threads.
+            host: awaits a coroutine in the kit's own event loop; None if it shares that of the
+                test.
             check_flows: whether to check that durable functions do the same at each replay.
             is_eager: whether enqueuing runs what is ready.
         """
@@ -92,7 +94,8 @@ class KitWorld:
         self.nested = 0
         """Number of jobs that wait for the world to continue on their behalf."""
         self._resting = 0
-        self._driver = driver
+        self._place = place
+        self._host = host
         self._helped = asyncio.Event()
         """Set when the test writes or lets time pass; a run would stir two waits for ever."""
         self._run_over: asyncio.Future[None] | None = None
@@ -214,11 +217,12 @@ class KitWorld:
         self._inspector.raise_faults()
 
     async def _hosted(self, work: Coroutine[Any, Any, R]) -> R:
-        return await (work if self._driver is None else self._driver.host(work))
+        answer: R = await (work if self._host is None else self._host(work))
+        return answer
 
     async def _is_helped(self, waiting: asyncio.Task[Any], others: set[asyncio.Task[Any]]) -> bool:
         """Tell whether another task of the test soon ends a wait, or changes something."""
-        if self._driver is not None or all(each.done() for each in others):
+        if self._host is not None or all(each.done() for each in others):
             return False
         self._helped.clear()
         helped = asyncio.create_task(self._helped.wait())
@@ -248,8 +252,7 @@ class KitWorld:
         settings = WorkerSettings(
             NAME, crew, self._queues, fair=True, ttl_ms=TTL_MS, places=self.app.places
         )
-        place = self._driver.place if self._driver else None
-        self._crew = InlineChildPool(crew, self.timer, self.functions, place)
+        self._crew = InlineChildPool(crew, self.timer, self.functions, self._place)
         self._worker = Worker(self.client, settings, self.timer, crew=self._crew, draw=lambda: 0.0)
         self._worker.tally = self.failures
         self._working = asyncio.create_task(self._worker.run(), name="the kit's worker")

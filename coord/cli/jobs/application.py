@@ -4,7 +4,7 @@ import functools
 import inspect
 import os
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, redirect_stdout
 from typing import Any
 
@@ -12,8 +12,11 @@ import click
 from attrs import frozen
 from click.core import ParameterSource
 
+from coord.cli.access import own_connection, use_connection
+from coord.cli.jobs.app_name import checked_app_name
+from coord.client.connection import split_warning
 from coord.client.ops import key_bytes
-from coord.client.settings import ENDPOINTS_VARIABLE, names_cluster
+from coord.client.settings import ENDPOINTS_VARIABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
@@ -73,16 +76,13 @@ async def using_catalog(
 def job_space(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `-A` and `--space`, passed as `places`, and as `app` if the command has that parameter.
 
-    The addresses of the application become the default of the command's `endpoints`.
+    The command connects as `load_for` says.
     """
     takes = inspect.signature(command).parameters
 
     @functools.wraps(command)
     def run(*args: Any, app: str | None, space: str | None, **given: Any) -> Any:
-        loaded = load_named(app, is_needed="checks" in takes)
-        click.get_current_context().meta[_LOADED] = loaded
-        if loaded and not names_cluster(given["endpoints"]):
-            given["endpoints"] = ",".join(loaded.app.endpoints) or given["endpoints"]
+        loaded, given["endpoints"] = load_for(app, given, is_needed="checks" in takes)
         given |= {"app": app} if "app" in takes else {}
         places = places_for(space, loaded and app)
         is_embedded = given["endpoints"] is None and not os.getenv(ENDPOINTS_VARIABLE, "").strip()
@@ -98,7 +98,25 @@ def _warn_if_shared(app: App) -> None:
         click.echo(f"coord: {warning}", err=True)
 
 
-def load_named(path: str | None, *, is_needed: bool = False) -> LoadedApp | None:
+def load_for(
+    path: str | None, options: Mapping[str, Any], *, is_needed: bool = False
+) -> tuple[LoadedApp | None, str | None]:
+    """Import the application in `-A`, if any; return it, and the addresses for the command.
+
+    What the command's options and variables leave open, `access()` then has from the application.
+    """
+    own = own_connection(options)  # before the import can load a .env file
+    loaded = click.get_current_context().meta[_LOADED] = _load_named(path, is_needed)
+    if loaded is None:
+        return None, options["endpoints"]
+    use_connection(connection := own.or_else(of_app := loaded.app._connection))
+    origin = click.get_current_context().get_parameter_source("endpoints")
+    if origin is ParameterSource.ENVIRONMENT and (warning := split_warning(connection, of_app)):
+        click.echo(f"coord: {warning}", err=True)
+    return loaded, connection.endpoints
+
+
+def _load_named(path: str | None, is_needed: bool) -> LoadedApp | None:
     """Import the application in `-A`; one in COORD_APP may be missing here, unless it is needed."""
     try:
         return load(path) if path else None
@@ -128,15 +146,13 @@ def app_flag(command: Callable[..., Any], *, required: bool = False) -> Callable
 def app_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add `-A/--app`, passed as `app`. Modules in the current folder can be imported.
 
-    The addresses of the application become the default of the command's `endpoints`.
+    The command connects as `load_for` says.
     """
 
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(command)
         def run(*args: Any, **given: Any) -> Any:
-            if given["app"] and not names_cluster(given.get("endpoints", "")):
-                own = load(given["app"]).app.endpoints
-                given["endpoints"] = ",".join(own) or given["endpoints"]
+            _, given["endpoints"] = load_for(given["app"], given, is_needed=True)
             return command(*args, **given)
 
         return app_flag(run, required=required)
@@ -172,4 +188,4 @@ def places_for(space: str | None, app: object) -> KeyLayout:
 def _findable(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     if value is not None and "" not in sys.path:
         sys.path.insert(0, "")  # as `python -m` does
-    return value and value.strip()
+    return checked_app_name(context, parameter, value)

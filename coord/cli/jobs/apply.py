@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -80,7 +81,8 @@ async def apply(store: JobStore, form: Format, checks: bool, yes: bool, **given:
         confirm(f"remove {names}{more}", yes)
     changes = []
     for source in sources:
-        changes += await manifests.reconciler.apply(source.name, source.definitions)
+        async with source.release.applying() if source.release else nullcontext():
+            changes += await manifests.reconciler.apply(source.name, source.definitions)
     _print(changes, form, "{add} added, {change} changed, {remove} removed, {keep} unchanged")
     if any(each.drift.conflicts for each in changes):
         raise NotDone("conflicts remain: copy the edits into the source, or apply with --overwrite")

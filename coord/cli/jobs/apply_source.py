@@ -6,13 +6,15 @@ from pathlib import Path
 from typing import Any
 
 import click
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.cli.jobs.application import named_app
 from coord.cli.jobs.data_files import DataFile
 from coord.cli.jobs.pipeline_source import find_pipeline, imported, names_attribute
 from coord.errors import ErrorCode, Misuse
+from coord.workers.facade.app import App
 from coord.workers.manifest.document import InvalidEntry, at_entry, manifest_from
+from coord.workers.manifest.releases import Release
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
@@ -27,6 +29,8 @@ class Source:
     name: str
     definitions: list[Definition[Any]]
     changes: list[Change]
+    release: Release | None = None
+    """For the declarations of an application, which its workers store too."""
 
 
 async def read_sources(
@@ -48,6 +52,9 @@ async def read_sources(
     path, declared = file or loaded.path, dict(loaded.declared.sources)
     if file:  # on a thread, because it may use the blocking methods of its application
         declared = await asyncio.get_running_loop().run_in_executor(None, _declared_by, file)
+    own = [] if file else await _of_application(store, loaded.app, options)
+    if own and not declared and name is None:
+        return own
     if not declared and name is None:
         detail = f"{path} declares no schedules, gates or limits; if that is meant, give --source"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
@@ -56,7 +63,16 @@ async def read_sources(
         declared[name] = declared.pop("", []) + declared.get(name, [])
     elif name is not None and list(declared) != [name]:
         raise click.UsageError(f"{path} names its sources itself: {', '.join(declared)}")
-    return [await _compared(store, each, declared[each], {}, **options) for each in declared]
+    return own + [await _compared(store, each, declared[each], {}, **options) for each in declared]
+
+
+async def _of_application(store: ManifestStore, app: App, options: dict[str, Any]) -> list[Source]:
+    """Return the source of `periodic` and its like, unless the application has never had one."""
+    release = Release(store.client, store.reconciler.places, *app._release)
+    if not await release.has_work():
+        return []
+    source = await _compared(store, release.source, await app._definitions(store), {}, **options)
+    return [evolve(source, release=release)]
 
 
 async def _from_file(

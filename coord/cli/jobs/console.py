@@ -13,7 +13,7 @@ from coord.certificates.port import PortTls
 from coord.cli.access import access, tls_access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.console_process import check_installed
-from coord.cli.jobs.application import app_flag, load_named, places_for, space_option
+from coord.cli.jobs.application import app_flag, load_for, places_for, space_option
 from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.connection import until_signalled
 from coord.client.credentials import Access
@@ -77,7 +77,8 @@ def _base_path(text: str) -> str:
     "--endpoints",
     envvar="COORD_ENDPOINTS",
     metavar="ADDRESSES",
-    help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded store.",
+    help="Client addresses of some members. Default: COORD_ENDPOINTS, else those of the "
+    "application, else the embedded store.",
 )
 @click.option(
     "--timeout",
@@ -120,11 +121,12 @@ def console(
     from coord.workers.console import server  # its libraries are an extra
     from coord.workers.console.sessions import Sessions
 
-    application = loaded.app if (loaded := load_named(app)) else None
+    loaded, endpoints = load_for(app, click.get_current_context().params)
+    application = loaded.app if loaded else None
     if decode and application is None:
         raise click.UsageError("--decode needs --app")
     places, own_access = places_for(space, loaded and app), access()
-    endpoints = endpoints or (application and ",".join(application.endpoints)) or None
+    endpoints = endpoints or None
     tls = PortTls(cert_file=cert_file or "", key_file=key_file or "")
 
     @asynccontextmanager
@@ -145,5 +147,6 @@ def console(
                 sessions, listening, names, context, application, base_path, decodes=decode
             )
 
-    warn_own_store(endpoints)
+    if parent_pid is None:  # or the command that has started it says which store it is
+        warn_own_store(endpoints)
     return asyncio.run(until_signalled(served()))

@@ -1,6 +1,6 @@
 """`coord job`: submit, inspect, wait for, cancel and retry jobs."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Sequence
 
 import click
 
@@ -9,44 +9,28 @@ from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_check import check
 from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
+from coord.cli.jobs.job_list import list_
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_reasons import reasons
+from coord.cli.jobs.job_run import run
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
-from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
-from coord.workers.flows.store import suspended_lines
-from coord.workers.flows.suspensions import suspended_jobs
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import first_jobs
-from coord.workers.jobs.lookup import JobStatus, find_all, find_surely
-from coord.workers.jobs.site import Site
+from coord.workers.jobs.lookup import find_surely
 from coord.workers.jobs.states import State
-from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines
 from coord.workers.views.job_text import (
     JOB_COLUMNS,
     job_json,
     job_lines,
     job_row,
-)
-
-_STATES = [*(state.label for state in State), State.HELD.value]
-_ORDER = (
-    State.HELD,
-    State.READY,
-    State.PARKED,
-    State.LATER,
-    State.DEAD,
-    State.CANCELLED,
-    State.EXPIRED,
-    State.DONE,
 )
 
 
@@ -64,6 +48,7 @@ def job() -> None:
 job.add_command(answer)
 job.add_command(check)
 job.add_command(codecs)
+job.add_command(list_)
 job.add_command(logs)
 job.add_command(redo)
 job.add_command(resolve)
@@ -71,6 +56,7 @@ job.add_command(job_history.find)
 job.add_command(job_history.history)
 job.add_command(job_history.state)
 job.add_command(job_history.stream)
+job.add_command(run)
 job.add_command(signal)
 job.add_command(wake)
 job.add_command(submit)
@@ -104,77 +90,6 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
         click.echo(line)
     async for line in reasons(store, found):
         click.echo(line)
-
-
-@job.command(name="list")
-@click.argument("queue", required=False)
-@click.option(
-    "--state",
-    "states",
-    type=click.Choice(_STATES),
-    multiple=True,
-    help="Only jobs in this state. May be repeated.",
-)
-@click.option("--name", help="Only jobs of this function.")
-@click.option("--tag", help="Only jobs with this tag.")
-@click.option(
-    "--version",
-    type=click.IntRange(1),
-    help="Only durable jobs that this version of their function has started.",
-)
-@click.option("--suspended", is_flag=True, help="Only durable jobs that wait for a fix.")
-@click.option(
-    "--limit",
-    type=click.IntRange(1),
-    default=LIST_JOBS,
-    show_default=True,
-    help="Maximum number of jobs.",
-)
-@click.option("--ids", is_flag=True, help="Print only ids.")
-@watch_option
-@write_out()
-@with_job_store
-async def list_(
-    store: JobStore,
-    form: Format,
-    queue: str | None,
-    states: Sequence[str],
-    name: str | None,
-    tag: str | None,
-    version: int | None,
-    suspended: bool,
-    limit: int,
-    ids: bool,
-    watch: bool,
-) -> None:
-    """List the jobs of QUEUE or of all queues: running jobs first, finished jobs last.
-
-    \b
-    Example:
-        coord job list
-        coord job list mail --state running --watch
-        coord job list mail --state dead -w json
-    """
-    wanted = [state for state in _ORDER if not states or state in map(State, states)]
-
-    def is_wanted(found: JobStatus) -> bool:
-        job = found.job
-        if version and not (job and job.is_durable and mark_of(job).version == version):
-            return False
-        return (not name or found.name == name) and (not tag or tag in found.tags)
-
-    async def show_all() -> None:
-        queues = [queue] if queue else await store.queues()
-        jobs: list[JobStatus] = []
-        for each in queues:
-            first = _first_suspended if suspended else first_jobs
-            jobs += await first(store.site, each, wanted, limit - len(jobs), is_wanted)
-            if len(jobs) == limit:
-                break
-        _print_jobs(jobs, {} if ids else await suspended_lines(store.site, jobs), form, ids=ids)
-
-    prefix = store.places.queue(queue).prefix if queue else store.places.queues
-    await shown(store.client, prefix, show_all, watch=watch)
 
 
 @job.command(name="cancel")
@@ -274,34 +189,6 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
             print_json({"id": str(job_id), "deleted": True})
         else:
             click.echo(f"{job_id} deleted")
-
-
-async def _first_suspended(
-    site: Site, queue: str, states: Iterable[State], limit: int, wanted: Callable[[JobStatus], bool]
-) -> list[JobStatus]:
-    jobs: list[JobStatus] = []
-    async for page in suspended_jobs(site, queue):
-        found = filter(None, await find_all(site, [*page]))
-        jobs += [each for each in found if each.state in states and wanted(each)]
-        if len(jobs) >= limit:
-            break
-    return jobs[:limit]
-
-
-def _print_jobs(
-    jobs: Sequence[JobStatus], suspended: Mapping[JobId, str], form: Format, *, ids: bool
-) -> None:
-    rows = (job_row(found, suspended.get(found.id, "")) for found in jobs)
-    if ids:
-        for found in jobs:
-            click.echo(str(found.id))
-    elif form is Format.JSON:
-        print_json([job_json(each) | {"is_suspended": each.id in suspended} for each in jobs])
-    elif form is Format.TABLE:
-        print_table(JOB_COLUMNS, list(rows))
-    else:
-        for row in rows:
-            click.echo("  ".join(map(str, row)).rstrip())
 
 
 def _print_state(job_id: JobId, state: State, form: Format) -> None:

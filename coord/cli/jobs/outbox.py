@@ -64,10 +64,7 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
     def run(app: str, database: str, table: str, endpoints: str | None, **given: Any) -> int:
         del given["timeout_ms"]
         with load_app(app, given.pop("include")) as loaded:
-            given_access: Any = {
-                name: value for name, value in access().items() if value is not None
-            }
-            loaded.configure(endpoints or None, space=given.pop("space"), **given_access)
+            loaded.configure(endpoints or None, space=given.pop("space"), **access())
             every_s, timeout = given.pop("every_s", 1.0), given.pop("database_timeout")
             relay = Relay(Outbox(loaded, table), database, every_s=every_s, timeout=timeout)
             try:

@@ -10,7 +10,8 @@ import secrets
 import signal
 import socket
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,8 @@ import structlog
 from coord import aio
 from coord.cli.access import access_options, hand_on
 from coord.cli.exits import ExitCode
+from coord.cli.jobs.app_name import checked_app_name
+from coord.cli.jobs.declaration_keeper import DeclarationKeeper, TaggedWorker
 from coord.cli.jobs.init_process import stay_as_init
 from coord.cli.jobs.relay_process import RelayProcess
 from coord.cli.jobs.reload import call_on_change, times
@@ -27,9 +30,12 @@ from coord.cli.jobs.until_empty import end_when_empty
 from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.channel import allow_many_connections
+from coord.client.connection import Connection, split_warning
+from coord.client.credentials import Access
 from coord.client.event_loop import run
 from coord.client.ops import key_bytes
-from coord.client.settings import ReadFrom, endpoints_from, names_cluster
+from coord.client.settings import ReadFrom, names_cluster
+from coord.client.tasks import unless
 from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.monitoring.address import http_address_fault
 from coord.process.echo import end_if_unread
@@ -53,11 +59,12 @@ from coord.workers.worker.settings import (
     WorkerSettings,
     usable_processors,
 )
-from coord.workers.worker.shutdown import Shutdown, shut_down_on_signals
+from coord.workers.worker.shutdown import Shutdown, Urgency, shut_down_on_signals
 from coord.workers.worker.telemetry import WorkerCounters, WorkerLog, configure_log
 from coord.workers.worker.worker import Worker
 
 SECONDS_MAX = LEASE_TTL_MS_MAX // 1000
+Beside = Callable[[Connection], AbstractAsyncContextManager[object]]
 GC_THRESHOLD = 20_000  # number of objects; a running job is about ten
 _UNITS = {"K": 1024, "M": 1024**2, "G": 1024**3}
 
@@ -88,7 +95,7 @@ def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> 
 
 
 def _app(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    value = value and value.strip()
+    value = checked_app_name(context, parameter, value)
     if value is not None and not re.fullmatch(APP_PATTERN, value):
         detail = f"{value!r} is neither a module nor of the form package.module:attribute"
         raise click.BadParameter(detail, context, parameter)
@@ -101,7 +108,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     return value
 
 
-@click.command(name="start", cls=ConfigurableCommand, table="worker")
+@click.command(
+    name="start",
+    cls=ConfigurableCommand,
+    table="worker",
+    common=("app", "queues", "slots", "grace_s", "log_format", "until_empty", "endpoints"),
+)
 @click.option(
     "-A",
     "--app",
@@ -287,6 +299,11 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Exit after this many seconds without a job. Default: never.",
 )
 @click.option(
+    "--no-apply",
+    is_flag=True,
+    help="Leave the periodic jobs, gates and limits of the application to `coord apply`.",
+)
+@click.option(
     "--relay",
     multiple=True,
     metavar="DATABASE",
@@ -329,6 +346,12 @@ def start(**options: Any) -> int:
         coord worker start -A shop.jobs:app -Q mail,default -c 4
         coord worker start -A shop.jobs:app -Q 'urgent,tenant.*'
     """
+    hand_on(os.environ)
+    return run_worker(options)
+
+
+def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
+    """Run a worker with the options of `start`; `beside` is entered just before it connects."""
     if options["only_steward"] and options["no_steward"]:
         raise click.UsageError("--only-steward and --no-steward are mutually exclusive")
     if options["app"] is None and (options["relay"] or not options["only_steward"]):
@@ -346,16 +369,15 @@ def start(**options: Any) -> int:
     if options["endpoints"]:
         # Child processes inherit it, so that jobs enqueue further jobs in the same cluster.
         os.environ["COORD_ENDPOINTS"] = options["endpoints"]
-    hand_on(os.environ)
     try:
         settings = _settings(**options)
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     try:
-        serving = {
-            name: options[name]
-            for name in ("endpoints", "read_from", "reload", "until_empty", "expect_space")
-        }
+        names = ("read_from", "reload", "until_empty", "expect_space")
+        serving = {name: options[name] for name in names}
+        serving["own"] = Connection.of(options["endpoints"], Access(), os.environ)
+        serving |= {"beside": beside, "applying": _applying(options)}
         tally = run(
             _work(settings, options["listen_http"], log, _relays(settings, options), **serving)
         )
@@ -430,14 +452,20 @@ def _queue_slots(typed: str) -> tuple[str, int]:
 
 
 def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[RelayProcess]:
-    given = [
-        ("app", options["app"]),
-        ("space", options["space"]),
-        ("table", options["relay_table"]),
-    ]
-    given += [("include", each) for each in settings.crew.include]
-    flags = [f"--{name}={value}" for name, value in given if value]
+    flags = _flags(app=options["app"], space=options["space"], table=options["relay_table"])
+    flags += [f"--include={each}" for each in settings.crew.include]
     return [RelayProcess(each, flags) for each in options["relay"]]
+
+
+def _applying(options: dict[str, Any]) -> list[str]:
+    """Return the options of the program that stores declarations; none if it is not to run."""
+    if options["no_apply"] or options["app"] is None:
+        return []
+    return _flags(**{name: options[name] for name in ("app", "space", "log_level", "log_format")})
+
+
+def _flags(**given: str | None) -> list[str]:
+    return [f"--{name.replace('_', '-')}={value}" for name, value in given.items() if value]
 
 
 async def _work(
@@ -446,55 +474,71 @@ async def _work(
     worker_log: WorkerLog,
     relays: Sequence[RelayProcess],
     *,
-    endpoints: str | None,
+    own: Connection,
     read_from: ReadFrom,
     reload: bool,
     until_empty: bool,
     expect_space: str | None,
+    applying: Sequence[str],
+    beside: Beside | None,
 ) -> WorkerCounters:
     shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
     shut_down_on_signals(shutdown)
     saved = times(Path.cwd()) if reload else None  # before any child imports these files
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(pool.stop)
-        if not names_cluster(endpoints):
-            await pool.start()  # only children import the application
-            endpoints = ",".join(pool.application.endpoints) or endpoints
-        client = await stack.enter_async_context(
-            aio.connect(endpoints, read_from=read_from, use_reserve=True)
-        )
-        worker = Worker(client, settings, crew=pool)
-        worker.shutdown = shutdown
-        cluster = endpoints or own_store()
+        connected = await stack.enter_async_context(contextlib.AsyncExitStack())
+
+        async def connect(to: Connection) -> tuple[aio.Client, TaggedWorker]:
+            await connected.aclose()
+            client = await connected.enter_async_context(
+                aio.connect(to.endpoints, read_from=read_from, use_reserve=True, **to.access)
+            )
+            worker = TaggedWorker(client, settings, crew=pool)
+            worker.shutdown = shutdown
+            await connected.enter_async_context(_served(worker, client, settings, listen_http))
+            return client, worker
+
+        # Probes get their answers also during a long import.
+        early = await connect(own) if listen_http and names_cluster(own.endpoints) else None
+        await pool.start()  # only children import the application
+        connection = own.or_else(pool.application.connection)
+        if connection.home:
+            os.environ["COORD_HOME"] = connection.home
+        if beside is not None:
+            await stack.enter_async_context(beside(connection))
+        client, worker = early if early and connection == own else await connect(connection)
         queues = ", ".join(settings.queues)
         work = f"{settings.crew.slots} slots for {queues}" if queues else "only the steward"
-        about = f"worker {settings.name}: {work}, on {cluster}"
-        worker_log.msg(_line(about))
+        cluster = connection.endpoints or own_store()
+        worker_log.msg(_line(f"worker {settings.name}: {work}, on {cluster}"))
         _rarely_collect()
-        async with _served(worker, client, settings, listen_http):
-            await pool.start()
-            own = pool.application.endpoints
-            if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
-                summary = "the application names other addresses than those this worker uses"
-                structlog.get_logger("workers").warning(summary, application=",".join(own))
-            places = _places(settings, pool, expect_space)
-            takes_embedded_jobs = settings.queues and not endpoints_from(endpoints, os.environ)
-            file = pool.application.declared_in
-            if takes_embedded_jobs and (shared := claim_space(places.space, file)):
-                structlog.get_logger("workers").warning(shared)
-            if until_empty:
-                beside = [
-                    end_when_empty(
-                        client, places, settings.queues, shutdown, relays, settings.excluded_queues
-                    )
-                ]
-            else:
-                beside = [each.run() for each in relays]
-            if reload:
-                beside.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
-            for each in beside:
-                stack.push_async_callback(_cancel, asyncio.create_task(each))
-            await worker.run()
+        if warning := split_warning(connection, pool.application.connection):
+            structlog.get_logger("workers").warning(warning)
+        places = _places(settings, pool, expect_space)
+        takes_embedded_jobs = settings.queues and connection.endpoints is None
+        file = pool.application.declared_in
+        if takes_embedded_jobs and (shared := claim_space(places.space, file)):
+            structlog.get_logger("workers").warning(shared)
+        keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
+        if applying:
+            stack.push_async_callback(keeper.leave)
+            await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
+        if until_empty:
+            tasks = [
+                end_when_empty(
+                    client, places, settings.queues, shutdown, relays, settings.excluded_queues
+                )
+            ]
+        else:
+            tasks = [each.run() for each in relays]
+        if reload:
+            tasks.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
+        if applying:
+            tasks.append(keeper.run(follows_reloads=reload))
+        for each in tasks:
+            stack.push_async_callback(_cancel, asyncio.create_task(each))
+        await worker.run()
     return worker.tally
 
 

@@ -5,7 +5,6 @@ import os
 import subprocess
 import sys
 from argparse import SUPPRESS, ArgumentParser
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -63,18 +62,6 @@ class ProcessCommand(BackendCommand):
                 f"{self._name} starts processes that would use the real database instead of the "
                 "test's; run tasks with coord.workers.Kit(coord.django.get_app())"
             )
-        with ExitStack() as self._beside:
-            self._run_coord(backend, options)
-
-    def start_beside(self, backend: Backend, options: dict[str, Any], *module: str) -> None:
-        """Run a module with its arguments and our process id, at most as long as `coord` runs."""
-        command = [sys.executable, "-m", *module, str(os.getpid())]
-        environment = self._environment(backend, options)
-        process = subprocess.Popen(command, env=environment, start_new_session=True)
-        self._beside.enter_context(process)
-        self._beside.callback(process.kill)
-
-    def _run_coord(self, backend: Backend, options: dict[str, Any]) -> None:
         command = [sys.executable, "-m", "coord.cli", *self.prepare(backend, options)]
         command += ["--app", f"coord.django.backends:{backend.alias}", *options["more"]]
         environment = self._environment(backend, options)

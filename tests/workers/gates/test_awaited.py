@@ -184,6 +184,11 @@ def test_doubtful_conditions_are_reported(kit: Kit, caplog: pytest.LogCaptureFix
     assert unknown.startswith("queue 'laod' has no job and no living worker; similar names: load")
     assert beyond.endswith("but quota queue.load allows 5")
     assert (unknown in caplog.text, beyond in caplog.text) == (True, True)
+    kit.client.put(
+        app.places.workers + b"w", msgspec.json.encode(worker | {"queue_patterns": ["*"]})
+    )
+    app.gates.set(Gate("any", AllOf((Drained("mail"), Drained("laod")))))
+    assert app.gates.explain("any").warnings == ("queue 'laod' has no job; similar names: load",)
 
 
 @pytest.mark.parametrize("admit_late", [False, True])

@@ -4,7 +4,6 @@ from typing import Any
 
 from coord.django.backend import Backend
 from coord.django.management.base import BackendCommand
-from coord.django.schedules import apply_schedules
 
 
 class Command(BackendCommand):
@@ -14,5 +13,5 @@ class Command(BackendCommand):
 
     def run(self, backend: Backend, options: dict[str, Any]) -> None:
         """See BackendCommand."""
-        for change in apply_schedules(backend):
+        for change in backend.app.wait(backend.app._store_declarations()):
             self.stdout.write(f"{change.name}: {change.action}")

@@ -1,0 +1,93 @@
+"""`coord dev`: everything that an application needs during development, in one terminal."""
+
+import contextlib
+import os
+import socket
+from collections.abc import AsyncIterator
+from typing import Any
+
+import click
+
+from coord.cli import embedded
+from coord.cli.console_process import ConsoleProcess, check_installed
+from coord.cli.jobs.worker_start import run_worker, start
+from coord.client.connection import Connection
+from coord.client.embedded import place_of
+from coord.client.settings import ENDPOINTS_VARIABLE
+from coord.errors import Misuse
+
+CONSOLE = ("127.0.0.1", 7480)
+_OF_WORKER = ("app", "include", "slots", "log_level")
+
+
+@click.command(name="dev", params=[each for each in start.params if each.name in _OF_WORKER])
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    help="Address of the console. Default: 127.0.0.1:7480, or a free port if that is taken.",
+)
+@click.option("--no-console", is_flag=True, help="Run only the worker.")
+def dev(listen: str | None, no_console: bool, **given: Any) -> int:
+    """Run a worker for all queues and the console, on the embedded store, until Ctrl-C.
+
+    The worker imports the application again when a Python file in this folder changes. At the end,
+    the store is stopped too, unless it was running before. Its data are kept.
+
+    \b
+    Example:
+        coord dev -A shop
+    """
+    context = click.get_current_context()
+    if given["app"] is None:
+        raise click.MissingParameter(ctx=context, param=context.command.params[0])
+    has_started_store = False
+
+    @contextlib.asynccontextmanager
+    async def beside(connection: Connection) -> AsyncIterator[None]:
+        nonlocal has_started_store
+        _refuse_cluster(connection.endpoints, given["app"])
+        has_started_store = embedded.running_pid(place_of(os.environ)) is None
+        console = ConsoleProcess(None, listen or _free_address(), options=("-A", given["app"]))
+        try:
+            if not no_console and _has_console():
+                await console.start()
+                click.echo(f"console at {console.address}", err=True)
+            yield
+        finally:
+            await console.stop()
+
+    _refuse_cluster(os.environ.get(ENDPOINTS_VARIABLE, "").strip() or None, given["app"])
+    # A short lease, so that the jobs of a killed worker soon run again.
+    fixed = ["--isolated", "--queues=*", "--fair", "--reload", "--ttl=3"]
+    defaults = start.make_context("dev", fixed, parent=context).params
+    try:
+        return run_worker(defaults | given, beside)
+    finally:
+        if has_started_store and (pid := embedded.running_pid(place_of(os.environ))):
+            embedded.end_store(pid)
+
+
+def _refuse_cluster(endpoints: str | None, app: str) -> None:
+    if endpoints is not None:
+        raise click.UsageError(
+            f"coord dev is for the embedded store, but {app} or {ENDPOINTS_VARIABLE} names "
+            f"{endpoints}; for that, run: coord worker start -A {app} -Q '*' --reload"
+        )
+
+
+def _has_console() -> bool:
+    try:
+        check_installed()
+    except Misuse as error:
+        click.echo(f"coord: {error}; going on without it", err=True)
+        return False
+    return True
+
+
+def _free_address() -> str:
+    host, port = CONSOLE
+    try:
+        socket.create_server(CONSOLE).close()
+    except OSError:
+        port = 0
+    return f"{host}:{port}"

@@ -1,0 +1,148 @@
+"""`coord job list`: the jobs that are under way, and the newest of those that have ended."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+import click
+
+from coord.cli.jobs.job_store import with_job_store
+from coord.cli.jobs.redraw import shown, watch_option
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.flows.store import suspended_lines
+from coord.workers.flows.suspensions import suspended_jobs
+from coord.workers.jobs.durable import mark_of
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import first_jobs, newest_jobs
+from coord.workers.jobs.lookup import JobStatus, find_all
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.views.job_text import JOB_COLUMNS, job_json, job_row
+
+_STATES = [*(state.label for state in State), State.HELD.value]
+_ORDER = (
+    State.HELD,
+    State.READY,
+    State.PARKED,
+    State.LATER,
+    State.DEAD,
+    State.CANCELLED,
+    State.EXPIRED,
+    State.DONE,
+)
+_ENDED = ((State.DEAD,), (State.CANCELLED, State.EXPIRED, State.DONE))
+
+
+@click.command(name="list")
+@click.argument("queue", required=False)
+@click.option(
+    "--state",
+    "states",
+    type=click.Choice(_STATES),
+    multiple=True,
+    help="Only jobs in this state. May be repeated.",
+)
+@click.option("--name", help="Only jobs of this function.")
+@click.option("--tag", help="Only jobs with this tag.")
+@click.option(
+    "--version",
+    type=click.IntRange(1),
+    help="Only durable jobs that this version of their function has started.",
+)
+@click.option("--suspended", is_flag=True, help="Only durable jobs that wait for a fix.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1),
+    default=LIST_JOBS,
+    show_default=True,
+    help="Maximum number of jobs.",
+)
+@click.option("--ids", is_flag=True, help="Print only ids.")
+@watch_option
+@write_out()
+@with_job_store
+async def list_(
+    store: JobStore,
+    form: Format,
+    queue: str | None,
+    states: Sequence[str],
+    name: str | None,
+    tag: str | None,
+    version: int | None,
+    suspended: bool,
+    limit: int,
+    ids: bool,
+    watch: bool,
+) -> None:
+    """List the jobs of QUEUE or of all queues: running jobs first, finished jobs last.
+
+    Beyond --limit, the oldest finished jobs are left out first, and dead ones last of those.
+
+    \b
+    Example:
+        coord job list
+        coord job list mail --state running --watch
+        coord job list mail --state dead -w json
+    """
+    wanted = [state for state in _ORDER if not states or state in map(State, states)]
+
+    def is_wanted(found: JobStatus) -> bool:
+        job = found.job
+        if version and not (job and job.is_durable and mark_of(job).version == version):
+            return False
+        return (not name or found.name == name) and (not tag or tag in found.tags)
+
+    async def show_all() -> None:
+        queues = [queue] if queue else await store.queues()
+        find = _first_suspended if suspended else first_jobs
+        waiting = [state for state in wanted if suspended or state not in ENDED]
+        jobs: list[JobStatus] = []
+        for each in queues:  # one more than is shown tells whether the list is cut
+            if len(jobs) <= limit:
+                jobs += await find(store.site, each, waiting, limit + 1 - len(jobs), is_wanted)
+        for ended in _ENDED:
+            some = {state for state in ended if state in wanted and state not in waiting}
+            if some and (room := limit + 1 - len(jobs)):
+                listed = {each.id for each in jobs}  # which may have ended since
+                newest = await newest_jobs(store.site, queues, some, room, is_wanted)
+                jobs += [each for each in newest if each.id not in listed]
+        is_cut = len(jobs) > limit
+        jobs = sorted(jobs[:limit], key=_place_in_list)
+        _print_jobs(jobs, {} if ids else await suspended_lines(store.site, jobs), form, ids=ids)
+        if is_cut:
+            click.echo(f"coord: there are more than these {limit} jobs; raise --limit", err=True)
+
+    prefix = store.places.queue(queue).prefix if queue else store.places.queues
+    await shown(store.client, prefix, show_all, watch=watch)
+
+
+def _place_in_list(job: JobStatus) -> tuple[int, str]:
+    """Keep the order of unfinished jobs, and put the newest at the end."""
+    return (_ORDER.index(job.state), job.id.item[1:]) if job.state in ENDED else (0, "")
+
+
+async def _first_suspended(
+    site: Site, queue: str, states: Iterable[State], limit: int, wanted: Callable[[JobStatus], bool]
+) -> list[JobStatus]:
+    jobs: list[JobStatus] = []
+    async for page in suspended_jobs(site, queue):
+        found = filter(None, await find_all(site, [*page]))
+        jobs += [each for each in found if each.state in states and wanted(each)]
+        if len(jobs) >= limit:
+            break
+    return jobs[:limit]
+
+
+def _print_jobs(
+    jobs: Sequence[JobStatus], suspended: Mapping[JobId, str], form: Format, *, ids: bool
+) -> None:
+    rows = (job_row(found, suspended.get(found.id, "")) for found in jobs)
+    if ids:
+        for found in jobs:
+            click.echo(str(found.id))
+    elif form is Format.JSON:
+        print_json([job_json(each) | {"is_suspended": each.id in suspended} for each in jobs])
+    elif form is Format.TABLE:
+        print_table(JOB_COLUMNS, list(rows))
+    else:
+        for row in rows:
+            click.echo("  ".join(map(str, row)).rstrip())

@@ -1,0 +1,65 @@
+"""`coord job run`: run one job in this process, where a debugger works."""
+
+import logging
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
+import click
+
+from coord.cli.jobs.application import app_flag, load
+from coord.cli.jobs.job_options import typed_call
+from coord.cli.output import print_json
+from coord.errors import NotDone
+from coord.workers.app.arguments import to_plain
+from coord.workers.app.catalog import Catalog
+from coord.workers.errors import JobFailed
+from coord.workers.jobs.job import plain_value
+from coord.workers.jobs.option_types import OptionChanges
+
+# A person at a breakpoint takes longer than any limit.
+_ONCE_AND_NOW = OptionChanges(
+    max_attempts=1, delay=0, at=None, soft_limit=0, hard_limit=0, total_limit=0, result_ttl=3600
+)
+
+
+@click.command(name="run")
+@click.argument("name")
+@click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
+@click.option(
+    "--json",
+    "given",
+    metavar="OBJECT",
+    help="Arguments as a JSON object or @FILE, instead of NAME=VALUE.",
+)
+@partial(app_flag, required=True)
+def run(name: str, arguments: Sequence[str], given: str | None, app: str) -> None:
+    """Run the job NAME once in the foreground, where breakpoint() works, and print its result.
+
+    It uses no cluster and no worker, and no time limit, gate or limit applies. The jobs that it
+    enqueues run here too, as far as they are due now. If it fails, the exit code is 1.
+
+    \b
+    Example:
+        coord job run send to=ann@example.org -A shop.jobs:app
+    """
+    from coord.workers.testing.kit import Kit  # slow to import
+    from coord.workers.testing.kit_flows import NotDeterministic
+    from coord.workers.testing.kit_world import Stuck
+
+    application = load(app).app
+    call = typed_call(name, app, arguments, given, _ONCE_AND_NOW, Catalog(application))
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    for own in map(logging.getLogger, ("workers", "steward")):  # the error is printed below
+        click.get_current_context().call_on_close(partial(own.setLevel, own.level))
+        own.setLevel(logging.CRITICAL)
+    kit = Kit(application, start=datetime.now(UTC).isoformat(), patience=timedelta(days=1))
+    kit._has_declarations = False
+    with kit:
+        try:
+            result = application.enqueue(call).result()
+        except (JobFailed, Stuck, NotDeterministic) as error:
+            for note in getattr(error, "__notes__", ()):
+                click.echo(note, err=True)
+            raise NotDone(str(error)) from None
+    print_json(plain_value(to_plain(result)))
