@@ -19,6 +19,7 @@ from docs.site.reference import reference_pages
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENTS = "docs/README.md"
+ESSENTIALS = "docs/essentials.md"
 API = "docs/api/README.md"
 MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
 _ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)\)", re.MULTILINE)
@@ -58,6 +59,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for path, markdown in pages.items():
         _add_page(files, config, path, markdown)
     files.append(File.generated(config, "mermaid.js", abs_src_path=str(MERMAID)))
+    files.append(File.generated(config, "llms.txt", content=_with_site_links(files, ESSENTIALS)))
     return files
 
 
@@ -67,6 +69,12 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
     if 'class="mermaid"' not in html:
         return html
     return f'{html}<script src="{get_relative_url("mermaid.js", page.url)}"></script>'
+
+
+def _with_site_links(files: Files, path: str) -> str:
+    """Return the Markdown of a page, with links that work from the root of the site."""
+    markdown = (ROOT / path).read_text()
+    return _LINK.sub(lambda link: files.src_uris[_resolve(path, link[0])].url, markdown)
 
 
 def _resolve(page: str, target: str) -> str:

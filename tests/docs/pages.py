@@ -7,7 +7,8 @@ from pathlib import Path
 import attrs
 
 ROOT = Path(__file__).resolve().parents[2]
-TUTORIALS = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorials/*.md"))]
+ESSENTIALS = ROOT / "docs/essentials.md"
+TUTORIALS = [ROOT / "README.md", ESSENTIALS, *sorted(ROOT.glob("docs/tutorials/*.md"))]
 _BLOCK = re.compile(
     r"^(?P<excuse> *<!-- not run: [^\n]+ -->\n)? *```(?P<language>\w*)\n(?P<text>.*?)^ *```$",
     re.MULTILINE | re.DOTALL,

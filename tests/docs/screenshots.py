@@ -44,8 +44,6 @@ def take(tutorial: str, image: str, path: str, awaited: str, height: int) -> Non
     steps, _ = (ROOT / "docs" / "tutorials" / tutorial).read_text().split(f"(../images/{image})")
     with tempfile.TemporaryDirectory() as home, terminal(Path(home)) as shell:
         shell.follow(steps)
-        if "\ncoord console " not in steps:
-            shell.run(f"coord console --listen {shell.console} >> console.log 2>&1 &")
         with chromium(Path(home)) as page:
             page.open(shell.wait_for_console() + shell.run(f"echo {path}").strip())
             page.wait_for("main", awaited)

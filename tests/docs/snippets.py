@@ -39,9 +39,11 @@ class Snippets:
 
     def run(self, before: str = "") -> Any:
         """Run up to the first statement with this text, or all; the page's `app` gets a kit."""
-        for _, code in self._statements(before):
+        for source, code in self._statements(before):
             self.enter_kit()
             exec(code, vars(self.module))
+            if re.search(r"app\.(periodic|declare_)", source):  # as a reloading worker would
+                self.module.app.wait(self.module.app._store_declarations())
         self.enter_kit()
         return self.module
 

@@ -1,8 +1,9 @@
 """Follows a tutorial as its reader does, in one shell.
 
-A `python` block begins with `# NAME.py` or `# add to NAME.py`, and is saved. Every command of an
-`sh` block must succeed. A `text` block is the output of the commands before it; `...` in it stands
-for any text.
+A `python` or `toml` block begins with `# NAME` or `# add to NAME`, and is saved. Every command of
+an `sh` block must succeed. A `text` block is the output of the commands before it; `...` in it
+stands for any text. `coord dev` runs as if in another terminal, and the reader waits for what it
+"has logged".
 """
 
 import contextlib
@@ -17,6 +18,7 @@ from pathlib import Path
 
 import httpx
 
+from coord.testing.local_cluster import wait_for
 from tests.docs.pages import blocks
 
 _PROMPT = "-- ready --\n"
@@ -26,7 +28,8 @@ _CONSOLE = "127.0.0.1:7480"
 class Terminal:
     """A running bash."""
 
-    def __init__(self, shell: "subprocess.Popen[str]") -> None:
+    def __init__(self, shell: "subprocess.Popen[str]", home: Path) -> None:
+        self._log = home / "dev.log"
         self._shell = shell
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.console = f"127.0.0.1:{free.getsockname()[1]}"
@@ -50,10 +53,17 @@ class Terminal:
 
     def follow(self, markdown: str) -> None:
         """Do what a page says, and check the output that it shows."""
-        output = ""
+        output, read = "", 0
         for block in blocks(markdown):
-            if block.language == "python":
+            passed, read = "\n".join(markdown.splitlines()[read : block.line]), block.line
+            for awaited in re.findall(r"has logged `(.+?)`", passed):
+                self._wait_until_logged(awaited)
+            if block.language in ("python", "toml"):
                 self._save(block.text)
+            elif block.text.startswith("coord dev "):
+                self._log.unlink(missing_ok=True)
+                self.run(f"{block.text.strip()} -c2 --listen {_CONSOLE} 2>{self._log} & DEV=$!")
+                self._wait_until_logged("application loaded")
             elif block.language == "sh":
                 output = self.run(block.text)
             elif block.language == "text":
@@ -61,6 +71,14 @@ class Terminal:
                     map(re.escape, re.split(r"^\.{3}\n|\.{3}", block.text, flags=re.M))
                 )
                 assert re.fullmatch(pattern, output, re.DOTALL), f"line {block.line}:\n{output}"
+
+    def press_control_c(self) -> None:
+        """End `coord dev`, if that runs; it must succeed."""
+        self.run('if [ -n "$DEV" ]; then kill -INT "$DEV"; wait "$DEV"; fi')
+
+    def _wait_until_logged(self, text: str) -> None:
+        self._log.touch()
+        wait_for(lambda: text in self._log.read_text(), 120, self._log.read_text)
 
     def wait_for_console(self) -> str:
         """Return the URL of the console once it answers."""
@@ -70,7 +88,7 @@ class Terminal:
         return url
 
     def _save(self, program: str) -> None:
-        named = re.match(r"# (add to )?(\w+\.py)\n", program)
+        named = re.match(r"# (add to )?(\w+\.(?:py|toml))\n", program)
         assert named, f"the reader cannot tell where this goes:\n{program}"
         path = Path(self.run("pwd").strip(), named[2])
         with path.open("a" if named[1] else "w") as file:
@@ -94,7 +112,7 @@ def terminal(home: Path) -> Iterator[Terminal]:
         start_new_session=True,
     ) as shell:
         try:
-            opened = Terminal(shell)
+            opened = Terminal(shell, home)
             opened.run("trap 'echo -- exited --' EXIT")  # background jobs keep the pipe open
             yield opened
         finally:

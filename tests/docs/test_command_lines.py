@@ -25,7 +25,7 @@ ONLY_PARSED = {
     r"^docs/operations/(cluster|recovery)": "tests/integration/test_operations.py runs its scripts",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
-    r": (serve|up|console|gateway|worker start)\b": "it runs until it is stopped",
+    r": (serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",
     r"^docs/commands/.*( follow |--follow|--watch|--count 0|--console|keep-alive \w)": "the same",
     r"^docs/commands/.*: (watch|top$|service register)": "the same",
     r"://|--host |--endpoints|^docs/operations/tls.md: member": "it involves another machine",
@@ -112,9 +112,9 @@ def test_a_changed_file_keeps_the_edit_of_an_operator(page, lines):
     assert f"$ coord apply shop.yaml\n{lines.run('diff -A')}```" in page.text
     Path("shop.py").write_text(
         "from coord.workers import App, Limit\napp = App(endpoints='ipc://unused')\n"
-        "def declare(): app.limits.set('bank', Limit(concurrency=1))\ndeclare()"
+        "app.declare_limit('bank', Limit(concurrency=1))"
     )
-    del sys.modules["shop"]  # the commands collect what it declares during its import
+    del sys.modules["shop"]
     assert "+ limit bank" in lines.run()
     sys.modules["shop"].app.close()
 
@@ -181,8 +181,7 @@ def test_a_waiting_job_is_explained(page, lines, shop):
 
 @runs("docs/jobs/runs.md")
 def test_past_days_run(page, lines):
-    page.given(__name__="__main__")
-    page.run("__main__")
+    page.run("app.periodic")
     page.kit.advance(days=324)  # to the day after the latest that the page names
     page.run("webhook")
     lines.run()

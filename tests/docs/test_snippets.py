@@ -128,7 +128,6 @@ def test_the_pipeline_files_are_valid(tmp_path):
 
 @runs("jobs/runs.md", "coming-from/airflow.md")
 def test_the_scheduled_pipeline_runs_overnight(page):
-    page.given(__name__="__main__")
     app = page.run("webhook" if "webhook" in page.text else "").app
     page.kit.advance(days=1, hours=6)
     assert page.kit.counts()[State.DONE] >= 2

@@ -5,7 +5,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.docs.pages import TUTORIALS
+from tests.docs.pages import ESSENTIALS, TUTORIALS
 from tests.docs.terminal import terminal
 
 pytestmark = pytest.mark.integration
@@ -16,11 +16,16 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
     steps, _, clean_up = page.read_text().partition("## Clean up")
     with terminal(tmp_path) as shell:
         shell.follow(steps)
-        if "\ncoord console " in steps:
+        if "## Look at it in the console" in steps:
             assert (
                 "fulfil" in httpx.get(f"{shell.wait_for_console()}/api/jobs", trust_env=False).text
             )
+        shell.press_control_c()
         shell.follow(clean_up)
+
+
+def test_the_one_page_stays_short() -> None:
+    assert len(ESSENTIALS.read_text().split()) <= 1500
 
 
 @pytest.mark.parametrize(
