@@ -120,7 +120,10 @@ class JobLog:
         job = decode_job(kv.value)
         if job is None:
             raise Violation(f"{kv} is no job")
-        self.counts["claims only to be buried"] += job.tries + kv.claims > job.attempts_max
+        self.counts["claims only to be buried"] += job.tries + job.started_claim >= job.attempts_max
+        if kv.claims > 1 and self.rules.jobs[spot.job].holders[-2:] == [spot.of] * 2:
+            self.counts["claims made again by the worker that had lost them"] += 1
+            return  # a closed queue does not stop the jobs that have begun
         enqueued = enqueued_revision(spot.job.item.encode())
         shut = {
             key

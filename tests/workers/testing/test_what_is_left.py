@@ -34,6 +34,7 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         kit.advance(days=60)
         assert {key.split("/")[1] for key in everything(kit)} == {
             "application",
+            "feature",
             "group",
             "limit",
             "queue",
@@ -41,4 +42,4 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         app.jobs.purge("mail", State.DEAD)
         kit.advance(days=60)  # for the record of the purge
         own = [f"coord/limit/few/{part}" for part in ("bucket", "rule", "spent/")]
-        assert everything(kit)[1:] == own
+        assert everything(kit)[1:] == ["coord/feature/@recording", *own]

@@ -37,6 +37,8 @@ def check_gates(record: Record) -> None:
     history = record.history
     for trail in history.trails.values():
         for claim in trail.entries(State.HELD):
+            if trail.continued(claim):  # a closed queue does not stop the jobs that have begun
+                continue
             # A job that was left to a suitable worker has not returned: it stays in its batch.
             before = trail.at(claim.revision - 1)
             was_left = before is not None and before.state is State.PARKED and before.was_claimed

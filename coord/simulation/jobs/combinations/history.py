@@ -103,6 +103,21 @@ class Trail:
             if stay.state in states and (stay.state, stay.worker) != (before.state, before.worker):
                 yield stay
 
+    def continued(self, claim: Stay) -> Stay | None:
+        """Return the claim that one continues: the same worker has lost it with its lease."""
+        *_, held, between = [None, None, *(it for it in self.stays if it.revision < claim.revision)]
+        if not (held and between and held.worker == claim.worker and between.job == held.job):
+            return None
+        return [it for it in self.entries(State.HELD) if it.revision < claim.revision][-1]
+
+    def tokens(self, claim: Stay) -> list[int]:
+        """Return the revisions of a claim and of all that have `continued` it."""
+        found = [claim.revision]
+        for later in self.entries(State.HELD):
+            if (before := self.continued(later)) is not None and before.revision == found[-1]:
+                found.append(later.revision)
+        return found
+
     def replayed(self, revision: int) -> int:
         """Return the revision of its last replay up to a revision; 0 if there was none."""
         steps = pairwise(stay for stay in self.stays if stay.revision <= revision)

@@ -257,7 +257,7 @@ def _check_ending(record: Record, trail: Trail, stay: Stay, ending: JobOutcome) 
             is_right = any(
                 (each.number, each.fate, each.worker)
                 == (_result(stay), Fate.RETURNED, ending.worker)
-                and record.claim_of(each).revision == ending.token
+                and ending.token in trail.tokens(record.claim_of(each))
                 for each in starts
             )
         case State.DEAD:
