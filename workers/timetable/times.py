@@ -25,6 +25,7 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim, CronSimError
 
 from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.zones import newest_zone
 from coord.workers.timetable.rules import Cron, Every, Once, Rule
 
 LINE_CHARS_MAX = 200
@@ -344,7 +345,7 @@ def find_zone(name: str) -> ZoneInfo:
         Misuse: this machine knows no zone of that name.
     """
     try:
-        return ZoneInfo(name)
+        return newest_zone(name)
     except (LookupError, ValueError, OSError):
         detail = (
             f"zone {name!r}: unknown; use a name in the IANA database, such as Europe/Berlin or UTC"

@@ -8,6 +8,7 @@ import pytest
 
 from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.zones import newest_zone
+from coord.workers.timetable.times import find_zone
 
 NOON = datetime(2025, 1, 15, 12, tzinfo=UTC)
 
@@ -43,6 +44,7 @@ def test_the_newer_database_counts(system, file, text, hours):
     (system / file).write_text(text)
     due = local_time(int(NOON.timestamp() * 1000), "Asia/Tokyo")
     assert (due, due.utcoffset(), str(due.tzinfo)) == (NOON, timedelta(hours=hours), "Asia/Tokyo")
+    assert NOON.astimezone(find_zone.__wrapped__("Asia/Tokyo")).hour == 12 + hours
 
 
 def test_a_due_time_keeps_the_usual_zone_where_both_agree():
