@@ -61,6 +61,13 @@ def _by_outbox(read: Callable[[RelayReport], float]) -> Callable[[JobNumbers], d
     return lambda numbers: {each.name: read(each) for each in numbers.relays}
 
 
+def _counted(read: Callable[[RelayReport], float]) -> Callable[[JobNumbers], dict[str, float]]:
+    """Leave out the outboxes that cannot be read, which would look empty."""
+    return lambda numbers: {
+        each.name: read(each) for each in numbers.relays if each.rows or not each.failure
+    }
+
+
 def _ended(worker: Worker) -> dict[str, float]:
     tally = worker.tally
     return {
@@ -117,11 +124,11 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
            lambda it: {name: is_full for name, (_, is_full) in it.limits.items()},
            labels=("limit",)),
     Metric("coord_outbox_rows", GAUGE, "Rows that wait for the relay.",
-           _by_outbox(lambda it: it.rows), labels=("outbox",)),
+           _counted(lambda it: it.rows), labels=("outbox",)),
     Metric("coord_outbox_rows_set_aside", GAUGE, "Rows that could not be enqueued.",
-           _by_outbox(lambda it: it.set_aside), labels=("outbox",)),
+           _counted(lambda it: it.set_aside), labels=("outbox",)),
     Metric("coord_outbox_oldest_row_seconds", GAUGE, "How long the oldest row has waited.",
-           _by_outbox(lambda it: it.oldest_ms / 1000), labels=("outbox",)),
+           _counted(lambda it: it.oldest_ms / 1000), labels=("outbox",)),
     Metric("coord_outbox_relay_failing", GAUGE, "Whether an error stops the relay.",
            _by_outbox(lambda it: bool(it.failure)), labels=("outbox",)),
     Metric("coord_outbox_report_timestamp_seconds", GAUGE, "When a relay last reported.",

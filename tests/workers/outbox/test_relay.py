@@ -4,6 +4,7 @@ import json
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, WhenTaken
 from coord.workers.jobs.store import JobStore
+from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.databases import database_name
 from coord.workers.outbox.rows import BATCH_ROWS, decode_row, encode_row
@@ -308,6 +310,12 @@ def test_rows_of_another_space_are_left_and_the_doctor_learns_of_late_ones(kit, 
     (now,), (later,) = (relay_findings(reports, kit.now_unix_ms + ms) for ms in (0, 61_000))
     assert (now.about, now.text[:17]) == ("outbox coord_outbox@ä shop.db", "rows set aside: 1")
     assert later.text.startswith("no relay has run")
+
+
+def test_an_outbox_that_cannot_be_read_does_not_look_empty_in_the_metrics():
+    reports = [RelayReport("down", 1, failure="OperationalError"), RelayReport("empty", 1)]
+    (rows,) = (each for each in OF_ALL_JOBS if each.name == "coord_outbox_rows")
+    assert rows.read(SimpleNamespace(relays=reports)) == {"empty": 0}
 
 
 def test_stored_rows_and_reports_stay_readable(kit, db, url):
