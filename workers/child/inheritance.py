@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
 
+from coord.process.foreign_names import foreign
+
 _SEED_BITS_MAX = 96  # numpy takes 128 bits from the system, and does not record that it has
 # Pools that are not made anew in a fork. Those of OpenBLAS, jemalloc and others are.
 _POOL_THREAD = re.compile(r"polars-\d|async-executor|rayon|tokio-|grpc|event_engine|cuda")
@@ -120,7 +122,7 @@ def _instances(module: str, name: str) -> list[Any]:
 
 
 def _lacks_seed(bits: Any) -> bool:
-    sequence = getattr(bits, "_seed_seq", None)  # public only since numpy 1.25
+    sequence = foreign(bits, "seed_seq", "_seed_seq")  # public since numpy 1.25
     entropy = getattr(sequence, "entropy", None)
     return isinstance(entropy, int) and entropy.bit_length() > _SEED_BITS_MAX
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from attrs import frozen
 
+from coord.process.foreign_names import foreign
 from coord.workers.app.context import body_here
 from coord.workers.flows.base import strand_here
 from coord.workers.flows.errors import Cancelled, Suspended, misuse
@@ -82,6 +83,7 @@ def unwrap_cancelled_around(frame: FrameType | None) -> None:
 def _unwrap_cancelled(group: Any) -> None:
     """Have one TaskGroup of a body raise Cancelled as it is; `except Cancelled` misses a group."""
     if issubclass(type(group), asyncio.TaskGroup):
+        foreign(group, "_is_base_error")
         group._is_base_error = _is_raised_alone
 
 

@@ -7,6 +7,8 @@ import sys
 from contextlib import suppress
 from typing import Any
 
+from coord.process.foreign_names import foreign
+
 _LIBRARIES = ("httpx", "httpx2", "requests")
 _LEFT_OUT = ("set-cookie", "content-encoding", "content-length", "transfer-encoding")
 
@@ -43,6 +45,7 @@ def join(plain: dict[str, Any], name: str) -> Any:
     if name != "requests":
         return library.Response(status, headers=headers, content=body, request=request)
     made = library.Response()
+    foreign(made, "_content")
     made.status_code, made.reason, made.encoding = status, plain["reason"], plain["encoding"]
     made.request, made.url, made._content = request, request and request.url, body
     made._content_consumed = True

@@ -13,6 +13,7 @@ from enum import Enum, auto
 from types import FrameType
 from typing import Any, Protocol, TypeVar
 
+from coord.process.foreign_names import foreign
 from coord.workers.app.context import body_here
 from coord.workers.flows.base import strand_here
 from coord.workers.flows.errors import Cancelled
@@ -206,8 +207,8 @@ class FlowTask(asyncio.Task[R]):
             return False
         if frames[-1].f_globals.get("__name__") == "asyncio.taskgroups":
             group = frames[-1].f_locals.get("self")
-            is_over = not getattr(group, "_tasks", True)
-            return is_over and isinstance(getattr(group, "_base_error", None), Cancelled)
+            is_over = not foreign(group, "_tasks")
+            return is_over and isinstance(foreign(group, "_base_error"), Cancelled)
         is_gathering = type(self._awaited).__module__ == "asyncio.tasks"
         is_waiting = any(each.f_code is asyncio.wait.__code__ for each in frames)
         return (is_gathering or is_waiting) and not (is_raising or self.knows_cancel)
