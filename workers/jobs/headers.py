@@ -11,6 +11,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 HEADERS_BYTES_MAX = 16 * 1024
 TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage", "sentry-trace"})
 SCHEDULE_RULE = "coord-schedule-rule"  # as JSON, in each job that a schedule has enqueued
+SCHEDULE_JITTER = "coord-schedule-jitter"  # beside it in milliseconds, if the schedule has any
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
 MODULE = "coord-module"  # of the called function, unless that also creates the application
