@@ -8,6 +8,8 @@ from typing import Any
 import structlog
 
 from coord.client import ops
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import pause_before_retry
 from coord.client.tasks import join
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
@@ -28,8 +30,6 @@ from coord.workers.worker.claimer import Fetched
 from coord.workers.worker.held_job import Claim, claim_of
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
-
-RETRY_S = 0.2
 
 log = structlog.get_logger("workers")
 
@@ -390,7 +390,7 @@ class Fetcher:
                 return await source.fetch(CLAIM_MAX)
             except (Unavailable, MaybeDone) as error:
                 log.warning("cannot claim", worker=self._settings.name, error=str(error))
-                await asyncio.sleep(RETRY_S)
+                await pause_before_retry(error)
 
     def _over(self, source: QueueFetcher, waiting: asyncio.Task[dict[str, str]]) -> None:
         """Take the claimed jobs, also if the wait was cancelled: it may just have succeeded."""

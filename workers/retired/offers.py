@@ -14,6 +14,8 @@ from contextlib import AsyncExitStack
 import structlog
 
 from coord.client import ops
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
@@ -25,7 +27,6 @@ from coord.workers.jobs.keys import QueueKeys
 from coord.workers.worker.held_job import Claim, claim_of
 
 OFFERS_MAX = 16  # per worker and queue
-RETRY_S = 0.2
 TAKE_BACK_S = 1.0
 NUMBER_BYTES = 4  # the slot number at the start of a note
 
@@ -110,7 +111,7 @@ class Offers:
                 return
             except (Unavailable, MaybeDone) as error:
                 log.debug("slots stay offered", worker=self._worker, error=repr(error))
-                await asyncio.sleep(RETRY_S)
+                await pause_before_retry(error)
 
     def taken_away(self) -> None:
         """Record that no slot is offered any more."""
@@ -157,7 +158,7 @@ class Offers:
                             self._on_assignment(event.kv, take)
                 except (Unavailable, MaybeDone) as error:
                     log.warning("cannot watch for jobs", worker=self._worker, error=str(error))
-                    await asyncio.sleep(RETRY_S)
+                    await pause_before_retry(error)
 
     def _on_assignment(self, note: KeyValue, take: Take) -> None:
         if note.lease == self._session.lease:
