@@ -15,6 +15,7 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.blobs": "BlobStore",
         "coord.recipes.board": "Notice NoticeBoard",
         "coord.recipes.build": "Build Built",
+        "coord.recipes.builds.view": "BuildView",
         "coord.recipes.config": "Change Config Setting",
         "coord.recipes.consumer": "Consumer",
         "coord.recipes.counter": "AtomicValue Counter Versioned",

@@ -9,6 +9,7 @@ from coord.recipes.board import Notice as Notice
 from coord.recipes.board import NoticeBoard as NoticeBoard
 from coord.recipes.build import Build as Build
 from coord.recipes.build import Built as Built
+from coord.recipes.builds.view import BuildView as BuildView
 from coord.recipes.config import Change as Change
 from coord.recipes.config import Config as Config
 from coord.recipes.config import Setting as Setting

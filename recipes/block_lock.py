@@ -3,12 +3,15 @@
 import asyncio
 import logging
 import threading
+from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 
 from coord.aliases import Duration, required, to_ms
 from coord.client import ops
 from coord.client.client import Client
 from coord.client.ops import Text
+from coord.client.retrying import until_answered
 from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.process import forks as process
@@ -19,7 +22,6 @@ from coord.recipes.parts.hold import Hold
 from coord.recipes.parts.waits import check_wait, within
 
 CONFIRM_S = 1.0  # how long the end of a block waits for the cluster
-RETRY_S = 0.2
 
 log = logging.getLogger("coord")
 
@@ -142,15 +144,8 @@ class _BlockLock:
         task.add_done_callback(_freeing.discard)
 
     async def _revoke(self, lease: int) -> None:
-        while True:
-            try:
-                await self._client.revoke(lease)
-                return
-            except CoordError as error:
-                may_pass = isinstance(error, Unavailable | MaybeDone)
-                if not may_pass or error.code is ErrorCode.STOPPING:
-                    return  # it has ended, or ends by itself
-            await asyncio.sleep(RETRY_S)
+        with suppress(CoordError):  # it has ended, or ends by itself
+            await until_answered(partial(self._client.revoke, lease))
 
 
 class TaskLock(_BlockLock):

@@ -49,6 +49,7 @@ RECIPES = {
     "SignalGate": "gates.signal_gate",
 }
 _RETURNED = {
+    "BuildView": "builds.view",
     "Hold": "parts.hold",
     "Inside": "barrier",
     "Instances": "registry",

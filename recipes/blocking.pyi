@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from datetime import timedelta
 from os import PathLike
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, NoReturn, Self, TypeVar
 
 from coord.aliases import Duration
 from coord.client.blocking import Client, Session
@@ -15,7 +15,8 @@ from coord.protocol.requests import Claim, Compare, DeleteRange, Put, TxnOp
 from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.blobs import BlobStore
 from coord.recipes.board import Notice
-from coord.recipes.build import Built, Result
+from coord.recipes.builds.builder import Result
+from coord.recipes.builds.versions import Built
 from coord.recipes.config import Change, Setting
 from coord.recipes.consumer import Marker
 from coord.recipes.counter import Versioned
@@ -101,6 +102,19 @@ class Build:
     ) -> None: ...
     @property
     def key(self) -> bytes: ...
+    def follow(
+        self,
+        compute: Callable[[Leadership], Result | Awaitable[Result]] | None = ...,
+        name: Text = ...,
+        *,
+        into: str | PathLike[str] | None = ...,
+        load: Callable[[Path], Any] | None = ...,
+    ) -> BuildView:
+        """Create a view of the newest version, for `async with`."""
+    def rebuild(self) -> None:
+        """Ask the views that have `compute` for a new version, without waiting for it."""
+    def roll_back(self) -> int:
+        """Publish the previous version again, as the next one. Return its revision."""
     def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""
     def result(
@@ -114,7 +128,7 @@ class Build:
         into: str | PathLike[str] | None = ...,
         load: Callable[[Path], Any] | None = ...,
     ) -> Built:
-        """Wait for a result without taking part."""
+        """Wait for a result without taking part, also through outages of the cluster."""
     def take_part(
         self,
         session: Session | None,
@@ -126,6 +140,19 @@ class Build:
         load: Callable[[Path], Any] | None = ...,
     ) -> Built:
         """Return the result: computed here if this session is elected, else received."""
+
+class BuildView(View):
+    """The newest version of a build, kept up to date. Created by `Build.follow`."""
+    @property
+    def current(self) -> Built | None:
+        """The version to use, or None before the first. It stays while `error` is set."""
+    @property
+    def error(self) -> CoordError | None:
+        """Why `current` is missing or may be out of date, or None."""
+    def wait(self) -> Built:
+        """Return `current` as soon as there is one. Errors as for `until`."""
+    def change(self) -> Built:
+        """Wait until `current` differs from the last result, or at first until there is one."""
 
 class Config(View):
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`."""
@@ -143,7 +170,7 @@ class Config(View):
     def setting(self, name: str, kind: type[_T], default: _T) -> Setting[_T]:
         """Declare a setting."""
     def on_change(
-        self, name: str, handler: Callable[[Change], None], *, prefix: bool = ...
+        self, name: str, handler: Callable[[Change], object], *, prefix: bool = ...
     ) -> None:
         """Call `handler` on the event loop for each change of a name, or of a prefix."""
     def raw(self, name: str) -> bytes | None:
@@ -244,6 +271,19 @@ class DoubleBarrier:
         timeout: Duration | None = ...,
     ) -> Inside:
         """Enter, and wait until all participants have. If cancelled, this one has not entered."""
+
+class Duty:
+    """Repeats a step for as long as it runs."""
+    @property
+    def error(self) -> CoordError | None: ...
+    @property
+    def failures(self) -> int: ...
+    def repeat(self, step: Callable[[], Awaitable[object]]) -> NoReturn:
+        """Await `step()` again and again. The step calls `works` as soon as it knows that."""
+    def works(self) -> None:
+        """Clear the error."""
+    def fails(self, error: CoordError) -> None:
+        """Set the error."""
 
 class Election:
     """One election. All who use the same prefix take part in it."""
@@ -461,7 +501,7 @@ class Lock:
     def try_acquire(self, session: Session) -> Hold | None:
         """Take the lock if it is free and nobody waits, else return None and leave no place."""
     def contenders(self) -> tuple[Contender, ...]:
-        """Return the holder, then the waiting sessions in order, from the first 1,000 keys."""
+        """Return the holder, then the waiting sessions in order."""
 
 class Mirror:
     """Use as `async with Mirror(client, "config/") as mirror`. Read `keys`, await `change`."""
@@ -561,7 +601,8 @@ class Presence:
     @property
     def appearances(self) -> int: ...
     @property
-    def error(self) -> CoordError | None: ...
+    def error(self) -> CoordError | None:
+        """Why the key could not be written again yet, or None if it exists."""
     @property
     def is_here(self) -> bool:
         """Whether the key exists, as far as this process knows."""
@@ -676,16 +717,24 @@ class Registry:
         """Create a live list of a service's instances, for `async with`."""
 
 class Reporter:
-    """Reports the tasks of one session. Use as `async with Reporter(client, session, prefix)`."""
+    """Reports tasks. Use as `async with Reporter(client, None, prefix)`."""
     def __init__(
-        self, client: Client | BlockingProxy, /, session: Session, prefix: Text, by: str = ...
+        self,
+        client: Client | BlockingProxy,
+        /,
+        session: Session | None,
+        prefix: Text,
+        by: str = ...,
     ) -> None: ...
+    @property
+    def error(self) -> CoordError | None:
+        """Why reports do not arrive, or None. `SessionLost` of a given session is final."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     def report(self, task: str, done: int, total: int = ..., message: str = ...) -> None:
-        """Report the progress of `task`. Returns at once."""
+        """Report the progress of `task`. Returns at once, and any thread may call it."""
     def clear(self, task: str) -> None:
-        """Remove `task` from the board. Returns at once."""
+        """Remove `task` from the board. Returns at once, and any thread may call it."""
 
 class Semaphore:
     """One semaphore. Its keys are NAME/limit and NAME/permits/LEASE-NUMBER."""
@@ -770,6 +819,8 @@ class View:
     @property
     def error(self) -> CoordError | None:
         """Why the contents may be out of date, or None. Five seconds without news are an error."""
+    def patient(self) -> Self:
+        """Let `async with` succeed while the cluster is away, and return this view."""
     def until(self, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true. It is called after every change, also that of `error`."""
     def __enter__(self) -> Self: ...

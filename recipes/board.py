@@ -4,12 +4,13 @@ Guarantee: a reader gets every change after its bookmark once, in the order of r
 whole revisions, across reconnects and leader changes. Each appended notice has its own key, so a
 reader misses none that still exists. If a subject is written repeatedly and compaction overtakes a
 reader, the reader gets only the newest notice, marked `caught_up`.
+A reader that follows during a restore gets the notices that this takes back.
 
 What breaks it: a reader that acts on a change and dies before it stores its bookmark gets the
 change again. To prevent this, store the bookmark in the transaction of the action. A reader never
 learns of a notice that was deleted while the reader was away, if that was compacted since.
 
-Cost: a put to write. One watch for each reader, and one read if compaction overtakes it.
+Cost: a put to write. A read and a watch for each reader; a read if compaction overtakes it.
 """
 
 from collections.abc import AsyncGenerator
@@ -90,24 +91,39 @@ class NoticeBoard:
         Raises:
             Unavailable: no member can be watched; continue from the bookmark.
         """
+        found, revision = await read_all(self._client, self._prefix, prefix=True)
         if not bookmark:
-            notices, bookmark = await self.read()
-            if notices:
-                yield notices
+            bookmark = revision
+            if found:
+                yield self._in_order(list(found.values()), caught_up=False)
+        # What the reader has, to tell what a restore takes back.
+        known = {key: kv.mod_revision for key, kv in found.items() if kv.mod_revision <= bookmark}
         while True:
+            del found  # only the revisions stay in memory
             watching = self._client.watch(self._prefix, prefix=True, start_revision=bookmark + 1)
             with UntilCompacted():
                 async with watching as watch:
                     while True:
                         batch = await next_batch(watch)
                         bookmark = batch.revision
+                        _note(known, batch.events)
                         if batch.events:
                             yield tuple(self._notice(event) for event in batch.events)
             found, revision = await read_all(self._client, self._prefix, prefix=True)
-            new = [kv for kv in found.values() if kv.mod_revision > bookmark]
-            bookmark = revision
-            if new:
-                yield self._in_order(new, caught_up=True)
+            if missed := self._missed(known, found, bookmark, revision):
+                yield missed
+            known, bookmark = {key: kv.mod_revision for key, kv in found.items()}, revision
+
+    def _missed(
+        self, known: dict[bytes, int], found: dict[bytes, KeyValue], bookmark: int, revision: int
+    ) -> tuple[Notice, ...]:
+        """Return the notices after the bookmark, then those that are gone or have gone back."""
+        changed = [kv for key, kv in found.items() if known.get(key) != kv.mod_revision]
+        new = [kv for kv in changed if kv.mod_revision > bookmark]
+        bodies: dict[bytes, bytes | None] = dict.fromkeys(known.keys() - found.keys())
+        bodies |= {kv.key: kv.value for kv in changed if kv.mod_revision <= bookmark}
+        undone = (Notice(self._subject(key), bodies[key], revision, True) for key in sorted(bodies))
+        return (*self._in_order(new, caught_up=True), *undone)
 
     def _in_order(self, found: list[KeyValue], *, caught_up: bool) -> tuple[Notice, ...]:
         found.sort(key=lambda kv: (kv.mod_revision, kv.key))
@@ -121,3 +137,11 @@ class NoticeBoard:
 
     def _subject(self, key: bytes) -> str:
         return key.removeprefix(self._prefix).decode(errors="replace")
+
+
+def _note(known: dict[bytes, int], events: tuple[Event, ...]) -> None:
+    for event in events:
+        if event.kind is EventKind.PUT:
+            known[event.kv.key] = event.kv.mod_revision
+        else:
+            known.pop(event.kv.key, None)

@@ -1,10 +1,10 @@
 """Configuration: typed settings that are read once and then follow every change.
 
-Guarantee: the value of a setting is the newest valid one known to this process, and never returns
-to an older one. It is read once at the start and then watched from that revision on, across
-reconnects, leader changes and compaction (after which it is read again). If a value does not have
-the declared type, a warning and `problem` say so, and the last valid one stays. Handlers are called
-for each change in order. If compaction overtakes the watch, they are called for the newest only.
+Guarantee: the value of a setting is the last valid one that this process has seen in the store,
+also if a restore has taken that back. It is read once at the start and then watched from that
+revision on, across reconnects, leader changes and compaction (after which it is read again). If a
+value does not have the declared type, a warning and `problem` say so, and the last valid one stays.
+Handlers are called for each change in order; after compaction, only for the newest.
 
 What breaks it: for a moment, two processes may see different values. If something must change
 everywhere at once, the processes have to agree on a revision for it.
@@ -26,11 +26,13 @@ from weakref import WeakSet
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.callbacks import check_callback
 from coord.client.greenlets import compute_aside
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable, error_from
 from coord.process import forks as process
 from coord.protocol.model import Event, EventKind, KeyValue
+from coord.recipes.parts.handlers import Handler, Handlers
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.recipes.parts.setting_cache import SettingCache
 from coord.recipes.parts.setting_values import parse as parse
@@ -60,13 +62,14 @@ class Setting(Generic[T]):
         self._value = default
         self._raw: bytes | None = None  # the stored form of the value; None for the default
         self._notice_fork: Callable[[], None] = lambda: None
+        self._notify: Callable[[Handler, object], None] = Handlers().notify_soon
         self.revision = 0
         """The revision that wrote `value` or deleted the key; 0 for the default or the cache."""
         self.problem = ""
         """Why the newest stored value is not used; empty if it is."""
         self._kind = kind
         self._default = default
-        self._handlers: list[Callable[[T], None]] = []
+        self._handlers: list[Callable[[T], object]] = []
 
     @property
     def value(self) -> T:
@@ -78,17 +81,17 @@ class Setting(Generic[T]):
     def value(self, value: T) -> None:
         self._value = value
 
-    def on_change(self, handler: Callable[[T], None]) -> None:
+    def on_change(self, handler: Callable[[T], object]) -> None:
         """Call `handler` on the event loop with each new valid value.
 
         An exception from a handler goes to the loop's exception handler and affects nothing else.
+        The calls of an `async def` run one after the other.
         """
+        check_callback("handler", handler, may_be_async=True)
         self._handlers.append(handler)
 
     def take(self, change: Change, *, starting: bool = False) -> None:
-        """Apply a change, unless it is not newer than the known one."""
-        if change.revision <= self.revision:
-            return
+        """Apply the next change. After a restore, its revision may be an earlier one."""
         try:
             new = self._default if change.value is None else self._parse(change.value)
         except ValueError as error:
@@ -97,7 +100,7 @@ class Setting(Generic[T]):
         has_changed = new != self._value and not starting
         self._value, self._raw, self.revision, self.problem = new, change.value, change.revision, ""
         for handler in self._handlers if has_changed else ():
-            asyncio.get_running_loop().call_soon(handler, new)
+            self._notify(handler, new)
 
     def _fall_back(self, raw: bytes | None) -> None:
         """Use a value of the cache if it is valid, and nothing better is known."""
@@ -129,7 +132,7 @@ class Config(View):
         self._client = client
         self._prefix = ops.key_bytes(prefix)
         self._settings: dict[str, list[Setting[Any]]] = {}
-        self._handlers: list[tuple[str, bool, Callable[[Change], None]]] = []
+        self._handlers: list[tuple[str, bool, Callable[[Change], object]]] = []
         path = None if cache is None else Path(cache).expanduser().absolute()
         self._cache = None if path is None else SettingCache(path, self._prefix)
         self._cached: dict[str, bytes] = {}
@@ -153,19 +156,21 @@ class Config(View):
         """
         declared = Setting(name, kind, default)
         self._settings.setdefault(name, []).append(declared)
-        declared._notice_fork = self._notice_fork
+        declared._notice_fork, declared._notify = self._notice_fork, self._notify
         self._read(declared)
         self._warn(declared)
         return declared
 
     def on_change(
-        self, name: str, handler: Callable[[Change], None], *, prefix: bool = False
+        self, name: str, handler: Callable[[Change], object], *, prefix: bool = False
     ) -> None:
         """Call `handler` on the event loop for each change of a name, or of a prefix.
 
         It gets all changes after the start, also invalid values. An exception from it goes to the
         loop's exception handler and affects nothing else.
+        The calls of an `async def` run one after the other.
         """
+        check_callback("handler", handler, may_be_async=True)
         self._handlers.append((name, prefix, handler))
 
     def raw(self, name: str) -> bytes | None:
@@ -223,12 +228,11 @@ class Config(View):
         # Without revisions: the store that answers later may be another than the one cached.
         kvs = (KeyValue(self._prefix + name.encode(), raw, 0, 0, 0) for name, raw in cached.items())
         self._cached = cached
-        self._mirror._assume({kv.key: kv for kv in kvs})
-        self._reset()
-        self._start(Unavailable("no member has answered yet, so the cached settings are used"))
-        await self._first_read()
-        if self._failure is not None and not isinstance(self._failure, Unavailable):
-            raise self._failure
+        why = "no member has answered yet, so the cached settings are used"
+        await self._enter_unread({kv.key: kv for kv in kvs}, why)
+        error = self._why_stale()
+        if error is not None and not (isinstance(error, Unavailable) or self._is_patient):
+            raise error
 
     async def _look_back(self, setting: Setting[Any]) -> None:
         """If the stored value is invalid, take the last valid one that the history still has."""
@@ -238,7 +242,8 @@ class Config(View):
                 if not setting.problem or setting.revision or kv is None or kv.version <= 1:
                     return
                 kv = only(await self._client.get(kv.key, revision=kv.mod_revision - 1))
-                if kv is not None and (problem := setting.problem):
+                is_replaced = bool(setting.revision)  # by a valid value, during the read
+                if kv is not None and not is_replaced and (problem := setting.problem):
                     setting.take(Change(setting.name, kv.value, kv.mod_revision), starting=True)
                     setting.problem = problem
 
@@ -255,6 +260,11 @@ class Config(View):
         if kv is not None:
             setting.take(Change(setting.name, kv.value, kv.mod_revision), starting=True)
             setting._fall_back(self._cached.get(setting.name))
+        elif setting._raw is not None:  # deleted while this was closed
+            setting.take(Change(setting.name, None, self._mirror.revision), starting=True)
+
+    def _notify(self, handler: Handler, news: object) -> None:
+        self._calls.notify_soon(handler, news)
 
     def _warn(self, setting: Setting[Any]) -> None:
         if setting.problem:
@@ -276,7 +286,7 @@ class Config(View):
                     self._warn(setting)
             for wanted, is_prefix, handler in self._handlers if self._is_entered else ():
                 if name.startswith(wanted) if is_prefix else name == wanted:
-                    asyncio.get_running_loop().call_soon(handler, change)
+                    self._notify(handler, change)
         if self._is_entered:
             self._save()
 

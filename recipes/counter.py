@@ -23,6 +23,7 @@ from math import gcd
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.callbacks import check_callback
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
 from coord.process import forks as process
@@ -115,6 +116,7 @@ class AtomicValue:
             Contended: others were faster a thousand times; nothing was written.
             MaybeDone: the last attempt may have succeeded.
         """
+        check_callback("change", change)
         loop, trip_s = asyncio.get_running_loop(), 0.0
         async with self._turns.here:
             for tries in range(TRIES_MAX):

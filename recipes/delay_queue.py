@@ -16,25 +16,26 @@ the number.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
+from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.tasks import first_of
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp
 from coord.recipes.election import Election, Leadership
-from coord.recipes.errors import NotLeader
+from coord.recipes.errors import NotLeader, SessionLost
+from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.recipes.parts.waits import pause_before_retry
 from coord.recipes.queue import FIRST, Queue, QueueSettings, id_bytes
 
 MOVED_MAX = 128  # items in one transaction
 FEW_ITEMS = 16  # always fit into one answer
 MOVED_BYTES = 1_000_000  # of their values in one transaction, unless it moves only one item
-RETRY_S = 0.2
 _TIME_MAX = 2**63 - 1
 
 
@@ -144,22 +145,25 @@ class Mover:
             Unavailable: the client was closed.
         """
         election = Election(self._client, self._queue.prefix + b"mover/")
-        while True:
-            try:
-                leadership = await election.campaign(self._session)
-                try:
-                    await first_of(self._move(leadership), leadership.ended())
-                finally:
-                    await _resigned(leadership)
-            except NotLeader:
-                continue
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
+        duty = Duty(
+            f"Mover of {self._queue.prefix.decode(errors='replace')!r}", ends=(SessionLost,)
+        )
 
-    async def _move(self, leadership: Leadership) -> None:
+        async def lead() -> None:
+            leadership = await election.campaign(self._session)
+            try:
+                with suppress(NotLeader):
+                    await first_of(self._move(leadership, duty), leadership.ended())
+            finally:
+                await _resigned(leadership)
+
+        await duty.repeat(lead)
+
+    async def _move(self, leadership: Leadership, duty: Duty) -> None:
         queue = self._queue
         while True:
             found = await self._soonest()
+            duty.works()
             now = queue.timer.now_unix_ms()
             due = [kv for kv in found.kvs if self._due_unix_ms(kv) <= now]
             if due:

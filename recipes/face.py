@@ -21,11 +21,12 @@ from typing import Any, TypeVar
 
 from coord.aliases import warns_of_bare_ms
 from coord.client.blocking import Client, Session
+from coord.client.callbacks import check_callback, is_async
 from coord.client.portal import Portal
 from coord.errors import ErrorCode, Misuse
 from coord.process import forks as process
 from coord.recipes import stm
-from coord.recipes.parts.threads import calling_thread, is_async
+from coord.recipes.parts.threads import calling_thread
 from coord.recipes.view import View
 
 T = TypeVar("T")
@@ -90,6 +91,7 @@ def transact(
     tries_max: int = stm.TRIES_MAX,
 ) -> T:
     """Run `work` as one transaction, on its own thread; see `coord.recipes.stm.transact`."""
+    check_callback("work", work)
     portal = client._portal
 
     async def bridged(transaction: stm.Transaction) -> T:
@@ -210,9 +212,9 @@ def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) 
 
 def _given_faces(portal: Portal, given: Any) -> Any:
     """Make a plain function receive faces as its arguments; return anything else as it is."""
-    if not callable(given) or is_async(given):
+    if not callable(given) or is_async(given) or inspect.isgeneratorfunction(given):
         return given
-    return lambda *args: given(*(_face(portal, each) for each in args))
+    return lambda *args: given(*(_face(portal.find_current(), each) for each in args))
 
 
 def _behind(given: Any) -> Any:

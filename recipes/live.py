@@ -11,13 +11,14 @@ Cost: as for a mirror, and one task.
 
 from collections.abc import Callable, Mapping
 
+from coord.client.callbacks import check_callback
 from coord.client.ops import Text
+from coord.client.retrying import RETRY_S as RETRY_S
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.view import RETRY_S as RETRY_S
 from coord.recipes.view import View
 
-Take = Callable[[tuple[Event, ...]], None]
+Take = Callable[[tuple[Event, ...]], object]
 
 
 class Live(View):
@@ -27,13 +28,15 @@ class Live(View):
         client: sends the requests.
         key: the key or prefix to follow.
         take: called with the events of each step, after they were applied to `keys`. It is not
-            called for the keys that exist at the start. An exception from it is logged.
+            called for the keys that exist at the start. An exception from it is logged. The calls
+            of an `async def` run one after the other, while `keys` goes on changing.
         prefix: whether `key` is a prefix.
     """
 
     def __init__(
         self, client: KeyStore, key: Text, take: Take | None = None, *, prefix: bool = True
     ) -> None:
+        check_callback("take", take, may_be_async=True)
         super().__init__(client, key, prefix=prefix)
         self._callback = take
 
@@ -44,4 +47,4 @@ class Live(View):
 
     def _take(self, events: tuple[Event, ...]) -> None:
         if self._callback is not None:
-            self._callback(events)
+            self._calls.notify(self._callback, events)

@@ -3,7 +3,8 @@
 Guarantee: `keys` is exactly the content of the store at `revision`. Each `change` moves it forward
 by whole revisions, in order and without gaps, across disconnects and leader changes. If compaction
 overtakes the mirror, it reads everything again, and `change` returns the difference as events. The
-steps in between are then lost, but not the final state.
+steps in between are then lost, but not the final state. The same happens after a restore, so the
+events can take a key back to an earlier revision.
 
 What breaks it: treating the copy as current. It shows the state at `revision`.
 
@@ -165,6 +166,6 @@ def _difference(
     written = [
         Event(EventKind.PUT, Cause.WRITTEN, kv)
         for key, kv in sorted(new.items())
-        if key not in old or old[key].mod_revision != kv.mod_revision
+        if old.get(key) != kv
     ]
     return (*gone, *written)

@@ -13,13 +13,13 @@ Cost: one read and one watch, however many keys are watched. The owners renew th
 monitor.
 """
 
-import asyncio
 from collections.abc import Callable
 from enum import Enum
 
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.callbacks import check_callback
 from coord.client.ops import Text
 from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore
@@ -51,7 +51,7 @@ class KeyChange:
 Sighting = KeyChange  # its former name
 
 
-Handler = Callable[[KeyChange], None]
+Handler = Callable[[KeyChange], object]
 
 
 class Monitor(View):
@@ -72,8 +72,10 @@ class Monitor(View):
         """Call `handler` on the event loop for each change, or only for the given kinds.
 
         An exception from a handler goes to the loop's exception handler and affects nothing else.
+        The calls of an `async def` run one after the other.
         Keys that exist at the start are not reported; see `present`.
         """
+        check_callback("handler", handler, may_be_async=True)
         self._handlers.append((frozenset(whats or ChangeKind), handler))
 
     def _reset(self) -> None:
@@ -102,7 +104,7 @@ class Monitor(View):
         sighting = KeyChange(self._name(key), what, value, revision)
         for wanted, handler in self._handlers:
             if what in wanted:
-                asyncio.get_running_loop().call_soon(handler, sighting)
+                self._calls.notify_soon(handler, sighting)
 
     def _name(self, key: bytes) -> str:
         return key.removeprefix(self._prefix).decode(errors="replace")

@@ -17,6 +17,8 @@ Keys, under the prefix: items/ITEM, members/LEASE with the member's name, claims
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 from attrs import frozen
@@ -24,20 +26,22 @@ from attrs import frozen
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable, error_from
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import keep_running
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Compare, PutReply, RangeReply
 from coord.recipes.division import Division
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
+from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.line import lease_name
-from coord.recipes.parts.waits import pause_before_retry, while_kept
+from coord.recipes.parts.waits import while_kept
 
 ITEMS, MEMBERS, CLAIMS = b"items", b"members", b"claims"
 T = TypeVar("T")
 AT_ONCE = 64  # claims requested or given up concurrently
-RETRY_S = 0.2
 
 
 # The division is recomputed when an item or a member comes or goes, once for all changes that
@@ -173,6 +177,7 @@ class Partitioner:
         # Tokens of own claims that the mirror has not seen yet.
         self._unseen: deque[tuple[int, str]] = deque()
         self._division = Division()
+        self._duty = Duty(f"Partitioner of {item_text(self._prefix)!r}")
         self._failed: asyncio.Future[BaseException] | None = None
 
     @property
@@ -195,7 +200,7 @@ class Partitioner:
         await self._client.txn(success=[ops.delete(item_key(self._prefix, ITEMS, item))])
 
     async def run(self, work: Work) -> None:
-        """Take part until cancelled.
+        """Take part until cancelled, also through outages and a withdrawn permission.
 
         Args:
             work: runs as a task for each item held. When the item moves, the task is cancelled and
@@ -206,43 +211,39 @@ class Partitioner:
             Unavailable: the client was closed.
         """
         self._failed = asyncio.get_running_loop().create_future()
-        while True:
-            try:
-                async with self._client.session(self._ttl_ms) as session:
-                    try:
-                        await while_kept(session, self._take_part(session, work))
-                    finally:
-                        await self._stop(list(self._held))
-            except SessionLost:
-                continue  # and start again as a new member
-            except _WorkFailed as failed:
-                raise failed.error from None
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
+        try:
+            await self._duty.repeat(partial(self._as_member, work))
+        except _WorkFailed as failed:
+            raise failed.error from None
+
+    async def _as_member(self, work: Work) -> None:
+        """Take part under one session."""
+        with suppress(SessionLost):
+            async with self._client.session(self._ttl_ms) as session:
+                self._leaving.clear()
+                # Held items remain held during an outage, until the session ends.
+                joining = partial(self._take_part, session, work)
+                try:
+                    await while_kept(session, keep_running(joining, self._duty.fails))
+                finally:
+                    await self._stop(list(self._held))
 
     async def _take_part(self, session: KeptLease, work: Work) -> None:
+        """Join, and return if somebody else deletes this member's key."""
         me = self._prefix + MEMBERS + b"/" + lease_name(session.lease)
-        self._leaving.clear()
-        while True:
-            try:
-                with session_ends(session):
-                    await self._client.put(me, self._name, lease=session.lease)
-                async with Mirror(self._client, self._prefix) as mirror:
-                    keys = mirror.keys.values()
-                    view = PartitionView(self._prefix, session.lease, self._division, keys)
-                    concerned = {*view.concerned(), *self._held}
-                    while True:
-                        await self._settle(view, concerned, mirror.revision, session, work)
-                        changes = await self._next_changes(mirror)
-                        if any(
-                            each.cause is Cause.DELETED and each.kv.key == me for each in changes
-                        ):
-                            break  # by somebody else: this member lives, and joins again
-                        view.take(changes)
-                        concerned = view.concerned() | self._seen(mirror.revision)
-            except (Unavailable, MaybeDone) as error:
-                # Held items remain held. If the session ends, `while_kept` raises.
-                await pause_before_retry(error, RETRY_S)
+        with session_ends(session):
+            await self._client.put(me, self._name, lease=session.lease)
+        async with Mirror(self._client, self._prefix) as mirror:
+            view = PartitionView(self._prefix, session.lease, self._division, mirror.keys.values())
+            concerned = {*view.concerned(), *self._held}
+            while True:
+                await self._settle(view, concerned, mirror.revision, session, work)
+                self._duty.works()
+                changes = await self._next_changes(mirror)
+                if any(each.cause is Cause.DELETED and each.kv.key == me for each in changes):
+                    return
+                view.take(changes)
+                concerned = view.concerned() | self._seen(mirror.revision)
 
     def _seen(self, revision: int) -> set[str]:
         """Return the items that were claimed up to `revision`, each once."""

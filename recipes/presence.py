@@ -14,21 +14,20 @@ Cost: a lease, a put and a watch at the start, and a renewal every third of the 
 
 import asyncio
 import logging
-from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
+from coord.client.retrying import RETRY_S, is_closed, pause_before_retry
+from coord.errors import CoordError, ErrorCode, MaybeDone
 from coord.protocol.requests import RangeReply
 from coord.recipes.errors import SessionLost, session_ends, session_lost
+from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.liveness import liveness_session
-from coord.recipes.parts.waits import pause_before_retry, until_gone, while_kept
-
-RETRY_S = 0.2
+from coord.recipes.parts.waits import until_gone, while_kept
 
 log = logging.getLogger("coord")
 
@@ -61,8 +60,12 @@ class Presence:
         self.key: bytes = ops.key_bytes(key)
         self.appearances = 0
         """How often the key was written: 1 at first, and one more after each loss."""
-        self.error: CoordError | None = None
+        self._duty = Duty(changed=self._changed)
+
+    @property
+    def error(self) -> CoordError | None:
         """Why the key could not be written again yet, or None if it exists."""
+        return self._duty.error
 
     @property
     def is_here(self) -> bool:
@@ -131,28 +134,32 @@ class Presence:
         self._here.clear()
 
     async def _stay(self) -> None:
-        while True:
-            try:
-                async with liveness_session(self._client, self._ttl_ms) as session:
-                    written = await self._appear(session, overwrites=not self._exclusive)
-                    with suppress(SessionLost):
-                        await while_kept(session, self._restore(session, written))
-                    self.error = session_lost(session)
-                    log.warning("the key %r has lost its lease, and is written again", self.key)
-            except Misuse as error:
-                if self.appearances:
-                    self.error = error
-                    log.warning("the key %r is not written again: %s", self.key, error)
+        try:
+            await self._duty.repeat(self._under_a_session)
+        except CoordError as error:
+            self._duty.error = error
+            if not self.appearances:
                 raise
-            except CoordError as error:
-                self.error = error
-                if not self.appearances:
-                    raise
-                if error.code is ErrorCode.STOPPING:
-                    return
-                await asyncio.sleep(RETRY_S)
-            finally:
-                self._here.clear()
+            if not is_closed(error):
+                log.warning("the key %r is not written again: %s", self.key, error)
+
+    async def _under_a_session(self) -> None:
+        try:
+            async with liveness_session(self._client, self._ttl_ms) as session:
+                written = await self._appear(session, overwrites=not self._exclusive)
+                await while_kept(session, self._restore(session, written))
+        except SessionLost as error:
+            self._duty.fails(error)  # and begin again at once
+        finally:
+            self._here.clear()
+
+    def _changed(self) -> None:
+        if (error := self._duty.error) is None:
+            return
+        if not self.appearances:
+            raise error  # to the program that enters
+        if self._duty.failures == 1:
+            log.warning("the key %r may be gone, and is written again: %s", self.key, error)
 
     async def _restore(self, session: KeptLease, written: int) -> None:
         """Write the key again whenever it is deleted after the revision `written`."""
@@ -182,7 +189,7 @@ class Presence:
                 continue
             if value == self._value:
                 break
-        self.error = None
+        self._duty.works()
         self.appearances += 1
         self._here.set()
         return written

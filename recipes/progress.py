@@ -1,8 +1,9 @@
 """Progress of tasks, stored under a lease, so that it disappears with its reporter.
 
 Guarantee: a board shows only reports of sessions that live, or that died less than their time to
-live ago. The last report of a task always arrives. Earlier ones may be skipped in favour of a newer
-one, so frequent reports are cheap: each reporter has one put in flight.
+live ago. The last report of a task arrives, or the reporter's `error` and the log say why not.
+Earlier ones may be skipped in favour of a newer one, so frequent reports are cheap: each reporter
+has one put in flight.
 
 What breaks it: nothing is kept. Data that must outlive the reporter belongs in a key without a
 lease.
@@ -13,26 +14,33 @@ watch.
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from types import TracebackType
-from typing import Self
+from typing import Self, cast
 
 import msgspec
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import is_closed
+from coord.errors import CoordError
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Txn
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.decoding import UNREADABLE, encoded
-from coord.recipes.parts.interfaces import KeptLease, KeyStore
+from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.interfaces import KeptLease, KeyStore, SessionStore
+from coord.recipes.parts.waits import while_kept
 from coord.recipes.view import View
 
-RETRY_S = 0.2
 SENT_BYTES = 1_000_000  # in one request, unless a single report is larger
 LEAVE_TIMEOUT_S = 1.0  # for the last reports when the reporter is closed
+
+log = logging.getLogger("coord")
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -60,19 +68,43 @@ def rolled_up(tasks: Iterable[Progress]) -> Progress:
 
 
 class Reporter:
-    """Reports the tasks of one session. Use as `async with Reporter(client, session, prefix)`."""
+    """Reports tasks. Use as `async with Reporter(client, None, prefix)`.
 
-    def __init__(self, client: KeyStore, session: KeptLease, prefix: Text, by: str = "") -> None:
+    Args:
+        client: sends the requests.
+        session: the reports last as long as it does, and the reporter stops with it. With None,
+            they last as long as the block: the reporter has a session of its own, and sends them
+            again under a new one if that is lost.
+        prefix: begins the keys.
+        by: shown as the one who reports.
+    """
+
+    def __init__(
+        self, client: KeyStore, session: KeptLease | None, prefix: Text, by: str = ""
+    ) -> None:
         self._client = client
         self._session = session
         self._prefix = ops.key_bytes(prefix)
         self._by = by
-        self._unsent: dict[str, Progress | None] = {}
+        self._label = f"Reporter of {self._prefix.decode(errors='replace')!r}"
+        self._sending = Duty(self._label, ends=() if session is None else (SessionLost,))
+        # Other threads write these two, each change in one step: first the report, then its mark.
+        self._reports: dict[bytes, bytes] = {}
+        self._unsent: dict[bytes, None] = {}
         self._wakeup = asyncio.Event()
+        self._is_woken = False
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._sender: asyncio.Task[None] | None = None
 
+    @property
+    def error(self) -> CoordError | None:
+        """Why reports do not arrive, or None. `SessionLost` of a given session is final."""
+        return self._sending.error
+
     async def __aenter__(self) -> Self:
-        self._sender = asyncio.create_task(self._send_for_ever(), name="progress reports")
+        self._loop = asyncio.get_running_loop()
+        self._wake()
+        self._sender = asyncio.create_task(self._run(), name="progress reports")
         return self
 
     async def __aexit__(
@@ -82,90 +114,112 @@ class Reporter:
         trace: TracebackType | None,
     ) -> None:
         assert self._sender is not None
+        self._loop = None
         self._sender.cancel()
         await asyncio.wait((self._sender,))
         if not self._sender.cancelled():
             self._sender.result()
-        if self._unsent and not self._session.lost.is_set():
-            with contextlib.suppress(CoordError, TimeoutError):
+        if self._session is not None and not self._session.lost.is_set():
+            try:
                 async with asyncio.timeout(LEAVE_TIMEOUT_S):
-                    while self._unsent:
-                        await self._send()
+                    await self._send(self._session)
+            except (CoordError, TimeoutError) as failure:
+                log.warning("%s could not send its last reports: %r", self._label, failure)
 
     def report(self, task: str, done: int, total: int = 0, message: str = "") -> None:
-        """Report the progress of `task`. Returns at once.
+        """Report the progress of `task`. Returns at once, and any thread may call it.
 
         Raises:
             Misuse: the name or message is too long or not text, or a number is not a whole one.
         """
         ops.natural(done=done, total=total)
-        progress = Progress(done, total, message, self._by)
         # Checked now, because a report that cannot be sent would block all others.
-        self._put(task, progress)
-        self._unsent[task] = progress
-        self._wakeup.set()
+        put = ops.put(self._key(task), encoded(Progress(done, total, message, self._by)))
+        self._reports[put.key] = put.value
+        self._mark(put.key)
 
     def clear(self, task: str) -> None:
-        """Remove `task` from the board. Returns at once.
+        """Remove `task` from the board. Returns at once, and any thread may call it.
 
         Raises:
             Misuse: the name is invalid.
         """
-        self._removal(task)
-        self._unsent[task] = None
-        self._wakeup.set()
-
-    async def _send_for_ever(self) -> None:
-        while not self._session.lost.is_set():
-            await self._wakeup.wait()
-            self._wakeup.clear()
-            try:
-                with session_ends(self._session):
-                    await self._send()
-            except SessionLost:
-                return
-            except (Unavailable, MaybeDone) as error:
-                if error.code is ErrorCode.STOPPING:
-                    return
-                # Repeating a report does no harm. The pause avoids busy retries while the cluster
-                # is unavailable.
-                await asyncio.sleep(RETRY_S)
-                self._wakeup.set()
-
-    def _put(self, task: str, progress: Progress) -> Put:
-        return ops.put(self._key(task), encoded(progress), lease=self._session.lease)
-
-    def _removal(self, task: str) -> Txn:
         key = self._key(task)
-        # Only this session's own report: another session may have taken over the task.
-        return ops.txn([ops.leased(key, "==", self._session.lease)], [ops.delete(key)])
+        self._reports.pop(key, None)
+        self._mark(key)
 
     def _key(self, task: str) -> bytes:
-        return self._prefix + ops.text_bytes(task)
+        return ops.key_bytes(self._prefix + ops.text_bytes(task))
 
-    def _next(self) -> tuple[dict[str, Progress | None], list[Put | Txn]]:
-        """Return the unsent reports that fit into one request, and their operations."""
-        sending: dict[str, Progress | None] = {}
-        steps: list[Put | Txn] = []
-        size_bytes = 0
-        for task, progress in self._unsent.items():
-            step = self._removal(task) if progress is None else self._put(task, progress)
-            size_bytes += ops.size_bytes(step)
-            if steps and (size_bytes > SENT_BYTES or len(steps) == TXN_OPS_MAX):
-                break
-            sending[task] = progress
-            steps.append(step)
-        return sending, steps
+    def _mark(self, key: bytes) -> None:
+        self._unsent[key] = None
+        if not self._is_woken:
+            self._wake()
 
-    async def _send(self) -> None:
-        sending, steps = self._next()
-        if steps:
-            await self._client.txn(success=steps)
-        for task, progress in sending.items():
-            if self._unsent.get(task, ...) is progress:
-                del self._unsent[task]
-        if self._unsent:
+    def _wake(self) -> None:
+        if (loop := self._loop) is None:
+            return
+        self._is_woken = True
+        if asyncio._get_running_loop() is loop:
             self._wakeup.set()
+        else:
+            with contextlib.suppress(RuntimeError):  # the block has just ended, and its loop too
+                loop.call_soon_threadsafe(self._wakeup.set)
+
+    async def _run(self) -> None:
+        try:
+            await self._sending.repeat(self._under_a_session)
+        except CoordError as error:
+            self._sending.error = error
+            if (self._reports or self._unsent) and not is_closed(error):
+                log.warning("%s has stopped: %s", self._label, error)
+
+    async def _under_a_session(self) -> None:
+        if self._session is not None:
+            await while_kept(self._session, self._keep_sending(self._session))
+        else:
+            async with cast("SessionStore", self._client).session() as own:
+                self._unsent.update(dict.fromkeys(self._reports.copy()))
+                await while_kept(own, self._keep_sending(own))
+
+    async def _keep_sending(self, session: KeptLease) -> None:
+        while True:
+            self._wakeup.clear()
+            self._is_woken = False
+            await self._send(session)
+            self._sending.works()
+            await self._wakeup.wait()
+
+    async def _send(self, session: KeptLease) -> None:
+        while keys := list(islice(self._unsent, TXN_OPS_MAX)):
+            steps = self._take(keys, session.lease)
+            try:
+                with session_ends(session):
+                    await self._client.txn(success=steps.values())
+            except BaseException:  # repeating a report does no harm
+                self._unsent.update(dict.fromkeys(steps))
+                raise
+            self._sending.works()
+
+    def _take(self, keys: list[bytes], lease: int) -> dict[bytes, Put | Txn]:
+        """Return the operations for as many unsent reports as fit into one request."""
+        steps: dict[bytes, Put | Txn] = {}
+        size_bytes = 0
+        for key in keys:
+            del self._unsent[key]  # before the report is read, so that a later one is marked again
+            value = self._reports.get(key)
+            # Only this session's own report is removed: another may have taken over the task.
+            step: Put | Txn = (
+                ops.txn([ops.leased(key, "==", lease)], [ops.delete(key)])
+                if value is None
+                else ops.put(key, value, lease=lease)
+            )
+            size_bytes += ops.size_bytes(step)
+            if steps and size_bytes > SENT_BYTES:
+                self._unsent[key] = None
+                break
+            steps[key] = step
+        return steps
 
 
 class Board(View):

@@ -1,29 +1,33 @@
 """View: the one mechanism under every local copy that is kept up to date in the background.
 
 The invariant: a view is current, or its `error` says why not and the log has said so. Nothing but
-the end of its client stops it: no outage, no value, no callback and no fork.
+the end of its client stops it: no outage, no value, no callback and no fork. Following the keys is
+its first duty; a kind of view may add others, which run on the same loop (`parts/duty.py`).
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from types import TracebackType
 from typing import Self
 
 from coord.client import ops
+from coord.client.callbacks import check_callback
 from coord.client.ops import Text
+from coord.client.retrying import is_closed
+from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.process import forks as process
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror
+from coord.recipes.parts.duty import Duty
+from coord.recipes.parts.handlers import Handlers
 from coord.recipes.parts.interfaces import KeyStore
 
-RETRY_S = 0.2
 STALE_S = 5.0  # members send news every second, and an election takes about two
 FIRST_READ_S = 2.0  # how long a view that has old contents waits for new ones
-_FINAL = (ErrorCode.STOPPING, ErrorCode.WRONG_CLUSTER)
 _FORKED = "an asyncio view does not follow in a forked process; open a new one there"
 
 log = logging.getLogger("coord")
@@ -42,7 +46,11 @@ class View:
         self._tried = asyncio.Event()  # the first read has succeeded or failed
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._failure: CoordError | None = None
+        self._end: CoordError | None = None  # why it has stopped
+        self._duties: dict[Duty, Callable[[], Awaitable[None]]] = {}
+        self._following = self._add_duty(self._follow)
+        self._calls = Handlers()
+        self._is_patient = False
         self._has_warned = False
         self._task_pid = 0
         self._pid = 0  # of the process in which reads need no more care; 0 while it is not open
@@ -65,6 +73,15 @@ class View:
         self._notice_fork()
         return self._why_stale()
 
+    def patient(self) -> Self:
+        """Let `async with` succeed while the cluster is away, and return this view.
+
+        After at most two seconds, it is then entered without contents and with `error` set. The
+        keys arrive later, as changes.
+        """
+        self._is_patient = True
+        return self
+
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true. It is called after every change, also that of `error`.
 
@@ -72,6 +89,7 @@ class View:
             Misuse: the view is not open, or the store belongs to another cluster now.
             Unavailable: the client was closed.
         """
+        check_callback("holds", holds)
         while not holds():
             if self._task is None or self._task_pid != process.pid:
                 raise Misuse(f"{self._label} is not open in this process", ErrorCode.INVALID_OPTION)
@@ -80,9 +98,12 @@ class View:
             await self._moved.wait()
 
     async def __aenter__(self) -> Self:
-        await self._mirror.__aenter__()
-        self._reset()
-        self._start(None)
+        if self._is_patient:
+            await self._enter_unread({}, "no member has answered yet")
+        else:
+            await self._mirror.__aenter__()
+            self._reset()
+            self._start(None)
         return self
 
     async def __aexit__(
@@ -92,12 +113,13 @@ class View:
         trace: TracebackType | None,
     ) -> None:
         task, self._task, self._pid = self._task, None, 0
-        self._failure = Unavailable(f"{self._label} is closed", ErrorCode.STOPPING)
+        self._end = Unavailable(f"{self._label} is closed", ErrorCode.STOPPING)
         if task is None or self._task_pid != process.pid:
             return
         task.cancel()
         await asyncio.wait((task,))
         await self._mirror.__aexit__(kind, error, trace)
+        await self._calls.close()
 
     # --- for the kinds of views ---
 
@@ -112,13 +134,33 @@ class View:
     def _take(self, events: tuple[Event, ...]) -> None:
         """Handle changes that the mirror has just applied."""
 
+    def _add_duty(self, step: Callable[[], Awaitable[None]]) -> Duty:
+        """Have `step` repeated while the view is open. Its errors are those of the view."""
+        duty = Duty(changed=self._changed)
+        self._duties[duty] = step
+        return duty
+
+    async def _enter_unread(self, keys: Mapping[bytes, KeyValue], why: str) -> None:
+        """Begin with these keys, and wait briefly for those of the store."""
+        self._mirror._assume(keys)
+        self._reset()
+        self._start(Unavailable(why))
+        try:
+            await self._first_read()
+        except BaseException:
+            await View.__aexit__(self, None, None, None)
+            raise
+
     def _start(self, failure: CoordError | None) -> None:
         """Follow in the background. With a `failure`, the mirror has yet to be read."""
-        self._failure, self._has_warned = failure, False
+        for duty in self._duties:
+            duty.error, duty.failures = None, 0
+        self._following.error, self._end, self._has_warned = failure, None, False
+        self._calls = Handlers()
         self._moved, self._tried = asyncio.Event(), asyncio.Event()
         self._task_pid = process.pid
         self._pid = self._pid or process.pid
-        self._task = asyncio.create_task(self._follow(), name="live view")
+        self._task = asyncio.create_task(self._run(), name="live view")
         self._task.add_done_callback(self._ended)
 
     async def _first_read(self) -> None:
@@ -130,39 +172,44 @@ class View:
 
     # --- following ---
 
-    async def _follow(self) -> None:
+    async def _run(self) -> None:
         self._watch_clock()
+        await first_of(*(duty.repeat(step) for duty, step in self._duties.items()))
+
+    async def _follow(self) -> None:
         while True:
+            if self._calls.is_full:
+                self._following.fails(Unavailable("its handlers are too far behind"))
+                await self._calls.room()
+                self._following.works()
             try:
                 events = await self._mirror._next()
-            except CoordError as error:
-                self._failure = error
+            finally:
                 self._tried.set()
-                if error.code is not ErrorCode.STOPPING:
-                    self._report()
-                if error.code in _FINAL:
-                    raise
-                await asyncio.sleep(RETRY_S)
-                continue
-            self._failure = None
             try:
                 if events:
                     self._take(events)
             except Exception:
                 log.exception("%s could not handle a change, and goes on", self._label)
-            self._tried.set()
+            self._following.works()
             if self._has_warned:
                 self._report()
             self._wake()
+
+    def _changed(self) -> None:
+        self._report()
+        self._wake()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         error = None if task.cancelled() else task.exception()
-        if error is not None and not isinstance(error, CoordError):
-            self._failure = Unavailable(f"it has stopped following: {error!r}")
-            self._report()
+        if error is not None:
+            stopped = Unavailable(f"it has stopped: {error!r}")
+            self._end = error if isinstance(error, CoordError) else stopped
+            if not is_closed(self._end):
+                log.warning("%s has stopped: %r", self._label, error)
         self._wake()
 
     def _wake(self) -> None:
@@ -177,8 +224,9 @@ class View:
             self._timer = asyncio.get_running_loop().call_later(STALE_S / 5, self._watch_clock)
 
     def _why_stale(self) -> CoordError | None:
-        if self._failure is not None:
-            return self._failure
+        for error in (self._end, *(duty.error for duty in self._duties)):
+            if error is not None:
+                return error
         silent_s = self._mirror.staleness.total_seconds()
         if silent_s < STALE_S:
             return None
@@ -205,7 +253,7 @@ class View:
         find_portal = getattr(self._store, "_find_portal", None)
         portal = None if find_portal is None else find_portal()
         if portal is None or not portal.alive:
-            self._pid, self._failure = process.pid, Misuse(_FORKED, ErrorCode.INVALID_OPTION)
+            self._pid, self._end = process.pid, Misuse(_FORKED, ErrorCode.INVALID_OPTION)
             log.warning("%s may be out of date: %s", self._label, _FORKED)
         elif portal.is_running_here:  # in a callback, which cannot wait
             self._restart()

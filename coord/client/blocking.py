@@ -18,6 +18,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, cast
 from coord.aliases import Duration, to_ms, warns_of_bare_ms
 from coord.client import auth, factory, session, watch
 from coord.client import client as aio
+from coord.client.callbacks import check_callback
 from coord.client.credentials import Access
 from coord.client.greenlets import new_caller
 from coord.client.locks import Held, block_locks
@@ -182,6 +183,7 @@ class Session:
         blocked_ms_max: float | None = None,
         patient: bool = False,
     ) -> None:
+        check_callback("on_lost", on_lost)
         self.lost = Lost()
         self._portal = portal
         self._on_lost = on_lost

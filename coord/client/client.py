@@ -445,7 +445,8 @@ class Client(NodeCalls):
             lease: the id to use; 0 lets the store choose.
             resume: continue an existing lease with this id, perhaps of another process, with its
                 keys and its time to live.
-            on_lost: called once, on the event loop, if the lease is lost (not after `close`).
+            on_lost: a plain function, called once on the event loop if the lease is lost (not after
+                `close`).
             max_blocked: while code blocks the event loop, another thread renews the lease, for
                 about so long. With 0, only the loop renews it; `math.inf` is no
                 limit. None: the value given to `connect`, by default ten minutes.

@@ -35,7 +35,7 @@ async def until_answered(
         except on as error:
             if on_error is not None and not is_closed(error):
                 on_error(error)
-            await pause_before_retry(error)
+            await pause_before_retry(error, RETRY_S)
 
 
 async def keep_running(

@@ -8,6 +8,7 @@ from collections.abc import Callable, Generator
 from types import TracebackType
 from typing import Any, Protocol
 
+from coord.client.callbacks import check_callback
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.process import forks as process
 from coord.protocol.requests import LeaseGrantReply, LeaseKeepAliveReply, LeaseRevokeReply
@@ -110,6 +111,7 @@ class Session:
     ) -> None:
         if resume and lease <= 0:
             raise Misuse("to resume a session, give its lease", ErrorCode.INVALID_OPTION)
+        check_callback("on_lost", on_lost)
         self._client = client
         self._on_lost = on_lost
         self._open = False

@@ -17,6 +17,13 @@ async def first_of(*awaited: Coroutine[Any, Any, object]) -> None:
                 task.result()
 
 
+async def first_result(*awaited: Coroutine[Any, Any, T]) -> T:
+    """Like `first_of`, but return the result. Of those that end together, the first one counts."""
+    async with _raced(awaited) as tasks:
+        result: T = next(task for task in tasks if task.done()).result()
+        return result
+
+
 async def unless(
     stop: Coroutine[Any, Any, object], work: Coroutine[Any, Any, T], otherwise: D
 ) -> T | D:

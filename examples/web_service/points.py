@@ -79,16 +79,15 @@ def credit(order: str) -> dict[str, object]:
 
 
 @app.get("/health")
-def health() -> JSONResponse:
-    """Tell whether this process has current settings and peers."""
+def health() -> dict[str, object]:
+    """Show the state. An `error` is for alerts: failing for it would take out all instances."""
     error = config.error or peers.error
-    state = {
+    return {
         "error": error and str(error),
         "per_order": per_order.value,
         "peers": [each.address for each in peers.living],
         "process": os.getpid(),
     }
-    return JSONResponse(state, 503 if error else 200)
 
 
 @app.exception_handler(CoordError)

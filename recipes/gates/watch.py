@@ -17,19 +17,22 @@ from contextlib import AsyncExitStack
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import MaybeDone, Misuse, Unavailable
-from coord.protocol.model import Event, EventKind, KeyValue
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import keep_running, until_answered
+from coord.errors import Misuse
+from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import TxnOp
+from coord.recipes.errors import NotLeader
 from coord.recipes.gates.batch_gate import BatchGate
 from coord.recipes.gates.gate import Gate, Guards, Opening
 from coord.recipes.gates.records import Declared, decoded
 from coord.recipes.mirror import Mirror
+from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.recipes.parts.waits import pause_before_retry
 from coord.recipes.queue import Queue
 
-RETRY_S = 0.5  # after a failed request
+_OPEN = b"/open"
 _DECLARED = b"/declared"
 
 Also = Callable[[str, Opening], Sequence[TxnOp]]
@@ -65,6 +68,8 @@ class GateWatch:
         self._timer = timer or WallTimer()
         self._guards = guards
         self._also = also
+        label = f"GateWatch of {self._prefix.decode(errors='replace')!r}"
+        self._duty = Duty(label, ends=(NotLeader,))
         self._kept: dict[bytes, tuple[int, asyncio.Task[None]]] = {}
         self._failed: asyncio.Future[BaseException] | None = None
 
@@ -75,29 +80,46 @@ class GateWatch:
         return tuple(sorted(map(_name_of, names)))
 
     async def run(self) -> None:
-        """Watch the gates until cancelled.
+        """Watch the gates until cancelled, also through outages and a withdrawn permission.
 
         Raises:
             NotLeader: a guard does not hold; nothing was written.
             Unavailable: the client was closed.
         """
+        await self._duty.repeat(self._watch_all)
+
+    async def _watch_all(self) -> None:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._stop)
             mirror = await stack.enter_async_context(Mirror(self._client, self._prefix))
+            self._duty.works()
             self._failed = asyncio.get_running_loop().create_future()
             for kv in mirror.keys.values():
                 self._start_watching(kv)
-            changing = asyncio.ensure_future(mirror.change())
+            changing = asyncio.ensure_future(until_answered(mirror.change))
             stack.callback(lambda: changing.cancel())
             while True:
                 await asyncio.wait((changing, self._failed), return_when=asyncio.FIRST_COMPLETED)
                 if self._failed.done():
                     raise self._failed.result()
-                for event in await _changes(changing):
+                for event in changing.result():
                     self._forget(event.kv)
                     if event.kind is EventKind.PUT:
                         self._start_watching(event.kv)
-                changing = asyncio.ensure_future(mirror.change())
+                    elif event.kv.key.endswith(_OPEN):
+                        declared = event.kv.key.removesuffix(_OPEN) + _DECLARED
+                        self._watch_again(mirror.keys.get(declared))
+                changing = asyncio.ensure_future(until_answered(mirror.change))
+
+    def _watch_again(self, declared: KeyValue | None) -> None:
+        """Watch a gate that was open, and is closed again, as after a restore."""
+        if (
+            declared is not None
+            and declared.key in self._kept
+            and self._kept[declared.key][1].done()
+        ):
+            del self._kept[declared.key]
+            self._start_watching(declared)
 
     def _forget(self, kv: KeyValue) -> None:
         """Stop watching a gate that was deleted or declared anew."""
@@ -130,13 +152,9 @@ class GateWatch:
         except Misuse as error:
             self.broken[name] = str(error)
             return
-        while True:
-            try:
-                await gate.wait()
-                if not declared.queue:
-                    return
-            except (Unavailable, MaybeDone) as error:
-                await pause_before_retry(error, RETRY_S)
+        await until_answered(gate.wait)
+        if declared.queue:
+            await keep_running(gate.wait)
 
     def _gate(self, name: str, declared: Declared) -> Gate:
         def also(opening: Opening) -> Sequence[TxnOp]:
@@ -154,15 +172,6 @@ class GateWatch:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-
-
-async def _changes(changing: asyncio.Future[tuple[Event, ...]]) -> tuple[Event, ...]:
-    """Return the changes. If the cluster is unavailable, pause and return none."""
-    try:
-        return changing.result()
-    except Unavailable as error:
-        await pause_before_retry(error, RETRY_S)
-        return ()
 
 
 def _name_of(key: bytes) -> str:

@@ -14,18 +14,20 @@ go.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from types import MappingProxyType
 from typing import Protocol, runtime_checkable
 
 from coord.client import ops
+from coord.client.retrying import RETRY_S as RETRY_S
+from coord.client.retrying import until_answered
 from coord.client.shield import outlasting
-from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
+from coord.errors import CoordError, ErrorCode, MaybeDone, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply
 from coord.recipes.errors import session_ends, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 
-RETRY_S = 0.2
 Guards = Callable[[], Sequence[Compare]]
 GiveBack = Callable[[KeyValue], Awaitable[None]]
 
@@ -322,22 +324,19 @@ class Claimer:
 
     async def _give_back_unnoticed(self) -> None:
         await self._asked()
-        while not self.session.lost.is_set():
-            try:
-                fresh = self._record_replies(await self._settled())
-                for kv in fresh:
-                    # All before the first await, so that none appears to be held.
-                    self.let_go(kv.key)
-                for kv in fresh:
-                    await self._give_back(kv)
-                self._in_doubt = False
-                return
-            except (Unavailable, MaybeDone) as error:
-                if error.code is ErrorCode.STOPPING:
-                    return
-                await asyncio.sleep(RETRY_S)
-            except CoordError:
-                return  # the client is closed; the keys return when the lease ends
+        with suppress(CoordError):  # the client is closed; the keys return when the lease ends
+            await until_answered(self._give_back_fresh)
+
+    async def _give_back_fresh(self) -> None:
+        if self.session.lost.is_set():
+            return
+        fresh = self._record_replies(await self._settled())
+        for kv in fresh:
+            # All before the first await, so that none appears to be held.
+            self.let_go(kv.key)
+        for kv in fresh:
+            await self._give_back(kv)
+        self._in_doubt = False
 
 
 def _flat(reply: TxnReply) -> Iterator[Reply]:

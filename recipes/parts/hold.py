@@ -20,8 +20,10 @@ from typing import Any, Self
 import attrs
 
 from coord.client import ops
+from coord.client.retrying import OUTAGE, until_answered
+from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.shield import outlasting
-from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
+from coord.errors import CoordError, MaybeDone, NotDone, Refused, Unavailable
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
@@ -30,7 +32,6 @@ from coord.recipes.parts.threads import calling_thread
 from coord.recipes.parts.waits import until_gone, while_kept
 
 LEAVE_TIMEOUT_S = 0.5  # longest time a cancelled call waits for the deletion of its key
-RETRY_S = 0.2
 
 log = logging.getLogger("coord")
 
@@ -114,7 +115,9 @@ class Hold:
         """Release it now or, if the cluster does not confirm that, in the background."""
         try:
             await self.release()
-        except Unavailable as error:
+        except (Unavailable, Refused) as error:
+            if isinstance(error, NotHolder):
+                raise
             await self.abandon()
             if self._session.lost.is_set():
                 raise session_lost(self._session) from error
@@ -363,17 +366,16 @@ class Holds:
         async with share.turn:
             # Keeps a place of another session with this key, and one that `keep` left to its owner.
             ours = [ops.leased(key, "==", session.lease), ops.created(key, "!=", share.kept)]
-            # Checked before each attempt: another task of the session may want the place by now.
-            while not share.users and not session.lost.is_set():
-                try:
+
+            async def delete() -> None:
+                # Checked before each attempt: another task of the session may want the place now.
+                if not share.users and not session.lost.is_set():
                     await self.client.txn(compare=ours, success=[ops.delete(key)])
-                    break
-                except (Unavailable, MaybeDone) as error:
-                    if error.code is ErrorCode.STOPPING:
-                        break
-                    await asyncio.sleep(RETRY_S)
-                except CoordError:
-                    break  # the client is closed; the key is deleted with the lease
+
+            # A place that exists would block all others, so a refusal is outlasted too.
+            passing = (NotDone, MaybeDone) if share.token else OUTAGE
+            with suppress(CoordError):  # the client is closed; the key is deleted with the lease
+                await until_answered(delete, on=passing)
 
     def _shares(self, session: KeptLease) -> dict[bytes, _Share]:
         found: dict[bytes, _Share] = getattr(session, "shares", self._alone)

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextvars
-import inspect
 import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -15,11 +14,6 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 calling_thread = contextvars.ContextVar[threading.Thread | None]("calling_thread", default=None)
 """The thread that waits for the running call of a blocking recipe."""
-
-
-def is_async(function: Callable[..., object]) -> bool:
-    """Tell whether a function, or the `__call__` of an object, is an `async def`."""
-    return any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
 
 
 def calls_in_thread(method: F) -> F:

@@ -13,8 +13,8 @@ import pytest
 from coord import ops
 from coord.errors import Misuse
 from coord.recipes import BlobStore, Build, Undecodable
-from coord.recipes.parts import folders
-from coord.recipes.parts.turns import Turn
+from coord.recipes.builds import folders
+from coord.recipes.builds.turns import Turn
 from coord.testing.local import LocalCluster, in_loop
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "build-folder-1.tar"
@@ -175,8 +175,11 @@ async def test_an_archive_cannot_write_elsewhere(name: str, tmp_path: Path) -> N
     entry.type = tarfile.SYMTYPE if name == "link" else tarfile.REGTYPE
     with tarfile.open(fileobj=archive, mode="w") as tar:
         tar.addfile(entry)
-    await site.client.txn([], [ops.put("b/result", archive.getvalue()), ops.put("b/folder")])
-    with pytest.raises(Undecodable):
+    notice = ops.put("b/blob", "no reference")  # 0.5.0 writes one beside a folder
+    await site.client.txn(
+        [], [ops.put("b/result", archive.getvalue()), ops.put("b/folder"), notice]
+    )
+    with pytest.raises(Undecodable, match="no file or folder"):
         await site.build.wait(into=site.into)
     assert not os.listdir(site.into.parent)
 
@@ -187,7 +190,7 @@ async def test_the_keys_of_a_folder_stay(size: int, tmp_path: Path) -> None:
     site = Site(tmp_path)
     await site.publish(made(tmp_path / "new", {"a": bytes(size)}))
     keys = {kv.key: kv.value for kv in (await site.client.get("b/", prefix=True)).kvs}
-    assert keys[b"b/blob"] == b"the result is a folder, which needs a coord newer than 0.4.0"
+    assert keys.keys() == {b"b/result", b"b/folder"}
     assert keys[b"b/folder"][:15] == (b"" if size == 10 else b'{"name":"build-')
 
 

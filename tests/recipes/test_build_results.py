@@ -98,7 +98,7 @@ async def test_followers_wait_for_the_next_version_which_is_computed_once() -> N
 
 @pytest.mark.parametrize("place", ["folder", "codec", "url"])
 @in_loop
-async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded(
+async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded_twice(
     tmp_path, place
 ) -> None:
     kind = LargeValues if place == "codec" else BlobStore
@@ -111,9 +111,11 @@ async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded(
     assert await following == first
     assert first.value == LARGE
     second = await publish(cluster, build, LARGE + b"2", after=first.revision)
-    assert (await build.result(), len(blobs_in(tmp_path))) == (second, 2)
+    assert (await build.result(), len(blobs_in(tmp_path))) == (second, 3)
     third = await publish(cluster, build, "small", after=second.revision)
-    assert (third.value, len(blobs_in(tmp_path))) == (b"small", 1)
+    assert (third.value, len(blobs_in(tmp_path))) == (b"small", 2)
+    await publish(cluster, build, "small", after=third.revision)
+    assert len(blobs_in(tmp_path)) == 1
     assert (await other.wait()).value == LARGE
 
 
@@ -204,7 +206,7 @@ async def test_the_next_leader_deletes_what_dead_leaders_left_but_not_later_ones
 
     async with cluster.client().session() as session:
         built = await build.take_part(session, compute, after=first.revision)
-    assert (built.value, blobs_in(tmp_path)) == (b"[True, False, False, True]", [later])
+    assert (built.value, blobs_in(tmp_path)) == (b"[True, False, False, True]", [blob, later])
 
 
 @in_loop
@@ -237,8 +239,9 @@ async def test_a_slow_follower_gets_the_version_that_superseded_its_own(tmp_path
     following = asyncio.create_task(Build(cluster.client(), "b/", blobs=Slow(tmp_path)).wait())
     await asyncio.to_thread(reading.wait, WAIT_S)
     second = await publish(cluster, build, LARGE + b"2", after=first.revision)
+    third = await publish(cluster, build, LARGE + b"3", after=second.revision)
     let.set()
-    assert await following == second
+    assert await following == third
 
 
 @in_loop

@@ -6,8 +6,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from coord.errors import Misuse
 from coord.protocol.requests import Compact
@@ -177,18 +175,3 @@ async def test_setting_what_is_not_of_the_declared_type_is_refused_and_writes_no
         assert config.raw("rate") is None
         await config.set("rate", 7)
         await config.until(lambda: rate.value == 7)
-
-
-@given(st.lists(st.tuples(st.integers(1, 20), st.integers(0, 99)), max_size=30))
-def test_a_setting_never_goes_back_in_time_whatever_it_is_told(
-    told: list[tuple[int, int]],
-) -> None:
-    setting = Setting("rate", int, 0)
-    seen = [0]
-    for revision, value in told:
-        setting.take(Change("rate", str(value).encode(), revision))
-        seen.append(setting.revision)
-    assert seen == sorted(seen)
-    newest = max((revision for revision, _ in told), default=0)
-    assert setting.revision == newest
-    assert setting.value == next((v for r, v in told if r == newest), 0)

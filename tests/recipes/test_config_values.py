@@ -10,10 +10,11 @@ import msgspec
 import pydantic
 import pytest
 
+from coord.client import retrying
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.protocol.requests import Compact, RangeReply
-from coord.recipes import Config, Setting, view
+from coord.recipes import Config, Setting
 from coord.recipes.config import parse
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
@@ -181,7 +182,7 @@ class Away(LocalClient):
 async def test_a_program_starts_from_its_cache_and_catches_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(view, "RETRY_S", 0.001)
+    monkeypatch.setattr(retrying, "RETRY_S", 0.001)
     client, cache = Away(LocalCluster()), tmp_path / "cache"
     cache.write_bytes(GOLDEN.read_bytes())
     await client.put("c/days", "30")

@@ -12,11 +12,11 @@ from typing import Literal
 import pytest
 
 from coord import ops
+from coord.client import retrying
 from coord.errors import CoordError
 from coord.protocol.model import EventKind
 from coord.recipes.errors import NotHolder, SessionLost
 from coord.recipes.lock import Lock
-from coord.recipes.parts import hold
 from coord.recipes.parts.hold import Hold
 from coord.recipes.rwlock import RWLock
 from coord.recipes.semaphore import Semaphore
@@ -37,7 +37,7 @@ Kind = Literal["lock", "read or write", "semaphore"]
 @pytest.fixture(autouse=True)
 def _no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let whoever gives a place up not pause between tries: time is moved by hand here."""
-    monkeypatch.setattr(hold, "RETRY_S", 0)
+    monkeypatch.setattr(retrying, "RETRY_S", 0)
 
 
 class _Crowd:

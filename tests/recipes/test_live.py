@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
+from coord.client import retrying
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Unavailable, error_from
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, RangeReply
-from coord.recipes import view
 from coord.recipes.live import Live
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
@@ -45,7 +45,7 @@ class SometimesAway(LocalClient):
 
 @in_loop
 async def _outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(view, "RETRY_S", 0.001)
+    monkeypatch.setattr(retrying, "RETRY_S", 0.001)
     cluster = LocalCluster()
     client = SometimesAway(cluster)
     async with Live(client, "c/") as live:

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from coord.client import retrying
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.protocol.requests import DeleteRange, TxnReply
 from coord.recipes import partitioner as partitioner_module
@@ -225,7 +226,7 @@ async def _outage() -> None:
 
 
 def test_an_outage_is_outlived_within_the_same_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(partitioner_module, "RETRY_S", 0.001)
+    monkeypatch.setattr(retrying, "RETRY_S", 0.001)
     _outage()
 
 
@@ -279,7 +280,7 @@ async def _late_deletion() -> None:
 def test_an_item_given_up_without_an_answer_is_never_resumed_under_the_same_claim(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(partitioner_module, "RETRY_S", 0.001)
+    monkeypatch.setattr(retrying, "RETRY_S", 0.001)
     _late_deletion()
 
 
@@ -382,7 +383,7 @@ async def _settled(crowd: Crowd) -> None:
 def test_under_any_schedule_no_item_is_held_twice_and_all_are_held_in_the_end(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(partitioner_module, "RETRY_S", 0.001)
+    monkeypatch.setattr(retrying, "RETRY_S", 0.001)
     _schedule()
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from coord.errors import Misuse
 from coord.protocol.requests import Txn, TxnReply
+from coord.recipes.errors import SessionLost
 from coord.recipes.progress import Board, Progress, Reporter
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
@@ -186,3 +187,42 @@ async def test_reports_too_large_for_one_request_go_in_several() -> None:
         assert (await client.get("p/", prefix=True)).count == 5
     sent = [request for request in cluster.applied if isinstance(request, Txn)]
     assert [len(request.success) for request in sent] == [2, 2, 1]
+
+
+@in_loop
+async def test_threads_report_while_the_loop_sends_and_no_last_report_is_lost() -> None:
+    client = LocalCluster().client()
+    async with Board(client, "p/") as board, Reporter(client, None, "p/") as reporter:
+
+        def report(name: str) -> None:
+            for done in range(3000):
+                reporter.report(f"{name}{done % 1000}", done)
+
+        await settle()  # the sender now sleeps
+        await asyncio.gather(*(asyncio.to_thread(report, name) for name in "ab"))
+        last = {f"{name}{at}": Progress(2000 + at) for name in "ab" for at in range(1000)}
+        await asyncio.wait_for(board.until(lambda: board.tasks == last), 60)
+
+
+@in_loop
+async def test_a_lost_session_stops_a_reporter_aloud_unless_it_is_its_own(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    cluster = LocalCluster()
+    client = cluster.client()
+    async with (
+        client.session() as session,
+        Reporter(client, session, "p/") as bound,
+        Reporter(client, None, "p/") as free,
+        Board(client, "p/") as board,
+    ):
+        bound.report("bound", 1)
+        free.report("free", 1)
+        await board.until(lambda: len(board.tasks) == 2)
+        for each in cluster.sessions:
+            await client.revoke(each.lease)
+        cluster.notice_lost_sessions()
+        await board.until(lambda: not board.tasks)
+        await board.until(lambda: list(board.tasks) == ["free"])
+        assert (type(bound.error), free.error) == (SessionLost, None)
+    assert "Reporter of 'p/' has stopped" in caplog.text

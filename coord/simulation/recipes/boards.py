@@ -117,7 +117,10 @@ def check_board(told: Told) -> dict[str, int]:
             if any(notice[3] for notice in batch):
                 caught_up += 1
                 at, may_skip = max(at, last), True
-                if not {notice[:3] for notice in batch} <= set(happened):
+                # A removal that is found by a read has the revision of that read.
+                bodies = {subject: body for subject, body, revision in happened if revision <= last}
+                removed = {(each, None, last) for each, body in bodies.items() if body is None}
+                if not {notice[:3] for notice in batch} <= {*happened, *removed}:
                     raise Violation(f"board: {batch} was never written")
                 continue
             due = [each for each in happened if at < each[2] <= last]
@@ -135,7 +138,7 @@ def check_board(told: Told) -> dict[str, int]:
 
 
 def _were_taken_down(passed_over: Sequence[tuple[str, bytes | None, int]]) -> bool:
-    """Tell whether all these notices were deleted. After compaction, no reader learns of them."""
+    """Tell whether all these notices were deleted. After compaction, a reader may miss them."""
     last_words = {subject: body for subject, body, _revision in passed_over}
     return all(body is None for body in last_words.values())
 

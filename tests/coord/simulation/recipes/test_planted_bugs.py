@@ -12,7 +12,6 @@ import pytest
 
 import coord.client.leases
 import coord.recipes.barrier
-import coord.recipes.build
 import coord.recipes.config
 import coord.recipes.election
 import coord.recipes.gates.gate
@@ -27,6 +26,7 @@ from coord.client import ops
 from coord.errors import HistoryCompacted, MaybeDone
 from coord.protocol.requests import Compare
 from coord.recipes.balancer import Balancer
+from coord.recipes.builds.versions import Content, Versions
 from coord.recipes.monitor import ChangeKind, Monitor
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
@@ -221,13 +221,11 @@ def test_a_gate_that_opens_too_soon_is_noticed(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def publish(
-        self: coord.recipes.build.Build, _: object, value: bytes, is_folder: bool, after: int
-    ) -> object:
-        await self._client.put(self.key, value)
-        return await self._published(after)
+    async def replace(self: Versions, old: object, new: Content, *_: object, **__: int) -> object:
+        await self.client.put(self.key, new.value)
+        return await self.published(0)
 
-    monkeypatch.setattr(coord.recipes.build.Build, "_publish", publish)
+    monkeypatch.setattr(Versions, "replace", replace)
     monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
     monkeypatch.setattr("coord.simulation.recipes.builds.check_holders", _no_judgement)
     assert "build: published more than once" in _first_failure("build", 10)
@@ -312,12 +310,11 @@ def test_a_bad_setting_that_replaces_a_good_one_is_noticed(monkeypatch: pytest.M
 
 
 def test_a_report_lost_behind_the_one_before_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def send(self: Reporter) -> None:
-        sending, steps = self._next()
-        if steps:
-            await self._client.txn(success=steps)
-        for task in sending:  # also where it was reported on anew meanwhile
-            self._unsent.pop(task, None)
+    async def send(self: Reporter, session: Any) -> None:
+        if steps := self._take(list(self._unsent), session.lease):
+            await self._client.txn(success=steps.values())
+        for key in steps:  # also where it was reported on anew meanwhile
+            self._unsent.pop(key, None)
 
     monkeypatch.setattr(Reporter, "_send", send)
     assert "liveness" in _first_failure("progress", 5)

@@ -8,7 +8,8 @@ import hashlib
 import os
 import secrets
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
@@ -16,9 +17,9 @@ import msgspec
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
+from coord.recipes.builds import folders
+from coord.recipes.builds.turns import Turn
 from coord.recipes.errors import Undecodable
-from coord.recipes.parts import folders
-from coord.recipes.parts.turns import Turn
 
 
 class BuildResults:
@@ -32,7 +33,7 @@ class BuildResults:
         """Return a result that fits into a key, or store it as a blob.
 
         Raises:
-            Misuse: it is too large, and there is no blob store.
+            Misuse: it is too large, and there is no blob store; or it is a database in use.
             OSError: its file cannot be opened.
             StorageUnavailable: it could not be stored, or `given_up` was set meanwhile.
         """
@@ -48,6 +49,8 @@ class BuildResults:
             if size_bytes <= VALUE_BYTES_MAX:
                 return b"".join(small)
         else:
+            if isinstance(result, Path):
+                _checkpoint(result)
             size_bytes = result.stat().st_size if isinstance(result, Path) else len(result)
             if size_bytes <= VALUE_BYTES_MAX:
                 return result.read_bytes() if isinstance(result, Path) else result
@@ -73,9 +76,6 @@ class BuildResults:
         Nothing is fetched if it has the result already.
         """
         path = turn.path
-        if is_folder and not path.is_symlink() and Path.cwd().is_relative_to(path.resolve()):
-            detail = f"into {path} contains the current folder, and would be replaced as a whole"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         draft = path.with_name(f".{path.name}.draft")
         with turn.kept():
             folders.remove(draft)  # of a follower that was killed
@@ -94,15 +94,24 @@ class BuildResults:
             finally:
                 folders.remove(draft)
 
+    def verify(self, blob: Blob, given_up: threading.Event) -> None:
+        """Check a large result without keeping it; errors as for `BlobStore.read`."""
+        for _ in _until(given_up, self._store.chunks(blob)):
+            pass
+
     def delete(self, blob: Blob) -> None:
         """Delete a blob that will never be published."""
         self._store.delete_where(lambda name: name == blob.name)
 
-    def delete_before(self, token: int, published: Blob | None) -> None:
-        """Delete the blobs of leaders before the one with `token`, except the published one."""
+    def delete_before(self, token: int, kept: Iterable[bytes]) -> None:
+        """Delete the blobs of leaders before the one with `token`, except those referred to."""
+        names = set()
+        for reference in kept:
+            with suppress(Undecodable):  # it is empty or damaged, and refers to nothing
+                names.add(decode_blob(reference).name)
 
         def is_unwanted(name: str) -> bool:
-            if not name.startswith(self._stem) or (published and name == published.name):
+            if not name.startswith(self._stem) or name in names:
                 return False
             stored_by = name.removeprefix(self._stem).partition("-")[0]
             return stored_by.isdecimal() and int(stored_by) < token
@@ -129,6 +138,23 @@ def decode_blob(value: bytes) -> Blob:
         return msgspec.json.decode(value, type=Blob)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Undecodable(f"the reference to a result is damaged: {error}") from None
+
+
+def _checkpoint(path: Path) -> None:
+    """Move into an SQLite database what is still in its write-ahead log, which is not sent."""
+    wal = Path(f"{path.resolve()}-wal")
+    if not (wal.is_file() and wal.stat().st_size):
+        return
+    import sqlite3  # not part of every Python
+
+    try:
+        with closing(sqlite3.connect(path, timeout=1)) as database:
+            is_busy, *_ = database.execute("PRAGMA wal_checkpoint(FULL)").fetchone()
+    except sqlite3.Error:
+        is_busy = True
+    if is_busy:
+        detail = f"a part of {path} is still in {wal.name}; commit and close the database first"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 def _has(path: Path, result: bytes | Blob, is_folder: bool) -> bool:

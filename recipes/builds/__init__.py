@@ -1,0 +1,1 @@
+"""The parts of the elected build; `coord.recipes.build` is its entrance."""

@@ -1,0 +1,54 @@
+"""The file or folder into which a follower writes the result of a build."""
+
+import os
+import re
+import tempfile
+from contextlib import suppress
+from os import PathLike
+from pathlib import Path
+
+from coord.errors import ErrorCode, Misuse
+
+IN_VOLUME = "current"
+
+
+def checked_target(into: str | PathLike[str]) -> Path:
+    """Return the path that each version replaces: `into`, or a name in it if it is a mount point.
+
+    Raises:
+        Misuse: it can never be replaced.
+        OSError: nothing can be created beside it.
+    """
+    path = Path(into)
+    is_folder = path.is_dir() and not path.is_symlink()
+    if is_folder and Path.cwd().is_relative_to(path.resolve()):
+        detail = f"into {path} contains the current folder, and would be replaced as a whole"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    if _is_mount_point(path):
+        if not is_folder:
+            detail = f"into {path} is a mounted file, which cannot be replaced; mount its folder"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        path /= IN_VOLUME
+    try:
+        tempfile.TemporaryFile(dir=os.path.dirname(os.path.abspath(path))).close()
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, str(path)) from error
+    return path
+
+
+def has_content(path: Path) -> bool:
+    """Tell whether a target has something in it, as after an earlier run of the program."""
+    return any(path.iterdir()) if path.is_dir() else path.is_file() and path.stat().st_size > 0
+
+
+def _is_mount_point(path: Path) -> bool:
+    if path.is_symlink():
+        return False
+    with suppress(OSError):  # `ismount` misses a bind mount within one file system of Linux
+        mounts = Path("/proc/self/mountinfo").read_bytes().splitlines()
+        return bytes(path.resolve()) in (_unescaped(line.split(b" ")[4]) for line in mounts)
+    return os.path.ismount(path)
+
+
+def _unescaped(field: bytes) -> bytes:
+    return re.sub(rb"\\([0-7]{3})", lambda found: bytes([int(found[1], 8)]), field)

@@ -1,0 +1,319 @@
+"""The versions of an elected build in the store: how they are published, found and received.
+
+A version is three keys of one transaction: `result`, and `blob` or `folder` if it is large or a
+folder. Before it is replaced, they are copied to `previous/VERSION/`, in a transaction of their own
+because two results do not fit into one request. The key `result/wanted` asks for a new version.
+"""
+
+import asyncio
+import logging
+import threading
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from attrs import evolve, field, frozen
+
+from coord.client import ops
+from coord.client.shield import outlasting
+from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import Compare, RangeReply, Reply, TxnOp
+from coord.recipes.blobs import Blob, BlobStore
+from coord.recipes.builds.results import BuildResults, decode_blob, encode_blob
+from coord.recipes.builds.turns import Turn
+from coord.recipes.errors import Contended, StorageUnavailable, Undecodable
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
+from coord.recipes.parts.threads import in_thread
+
+T = TypeVar("T")
+Load = Callable[[Path], Any]
+_NAMES = (b"result", b"blob", b"folder")
+_SHOWN_BYTES = 200
+_NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
+
+log = logging.getLogger("coord")
+
+
+def _shown(value: bytes) -> str:
+    return repr(value) if len(value) <= _SHOWN_BYTES else f"<{len(value)} bytes>"
+
+
+@frozen
+class Built:
+    """A published result.
+
+    Attributes:
+        value: the result; empty if it was asked for with `into`. For a folder, a tar archive.
+        revision: the revision of its publication. Pass it as `after` for the next version.
+        version: 1 for the first result of the build, 2 for the next, and so on. It is 0, like the
+            revision, for the copy on disk with which a view has started.
+        path: the file or folder with the result, if it was asked for with `into`.
+        loaded: what `load` has returned, if it was given.
+    """
+
+    value: bytes = field(repr=_shown)
+    revision: int
+    version: int = 1
+    path: Path | None = None
+    loaded: Any = field(default=None, repr=False, eq=False)
+
+
+@frozen
+class Content:
+    """A result as it is stored: itself, or its location and the reference to its blob."""
+
+    value: bytes
+    reference: bytes
+    is_folder: bool
+
+    @property
+    def blob(self) -> Blob | None:
+        """Its blob if it is large; Undecodable if the reference is damaged."""
+        return decode_blob(self.reference) if self.reference else None
+
+    def writes(self, prefix: bytes) -> list[TxnOp]:
+        """Return the operations that store it under a prefix."""
+        result, blob, folder = (prefix + name for name in _NAMES)
+        used, unused = (folder, blob) if self.is_folder else (blob, folder)
+        is_plain = not (self.is_folder or self.reference)
+        described = ops.delete(used) if is_plain else ops.put(used, self.reference)
+        return [described, ops.delete(unused), ops.put(result, self.value)]
+
+
+@frozen
+class Publication:
+    """A version in the store."""
+
+    content: Content
+    revision: int
+    version: int
+
+
+@frozen
+class Newest:
+    """One read: the newest version, the revision of the wish for another or 0, and its own."""
+
+    found: Publication | None
+    wanted: int
+    revision: int
+
+    def after(self, revision: int) -> Publication | None:
+        """Return the version if it was published after a revision."""
+        return self.found if self.found and self.found.revision > revision else None
+
+
+Read = Callable[[], Awaitable[Newest]]
+
+
+class Versions:
+    """The versions of the build with the key prefix `prefix`."""
+
+    def __init__(self, client: KeyStore, prefix: bytes, blobs: BlobStore | None) -> None:
+        self.client = client
+        self.prefix = prefix
+        self.key = prefix + b"result"
+        self.wanted_key = self.key + b"/wanted"
+        self._previous = prefix + b"previous/"
+        self._has_blobs = blobs is not None
+        self._results = BuildResults(prefix, blobs)
+
+    # --- finding ---
+
+    async def newest(self) -> Newest:
+        """Read the newest version."""
+        reply = await self.client.txn(success=[*self._reads(), ops.get(self.wanted_key)])
+        *keys, wish = reply.replies
+        wanted = only(wish)
+        found = _publication(self.prefix, _kvs(keys))
+        return Newest(found, wanted.mod_revision if wanted else 0, reply.revision)
+
+    async def published(self, after: int) -> Publication:
+        """Wait for a version that was published after a revision."""
+        while True:
+            newest = await self.newest()
+            if (found := newest.after(after)) is not None:
+                return found
+            with UntilCompacted():
+                revision = await self._next_put(max(newest.revision, after) + 1)
+                # At that revision, because the keys may have been deleted since.
+                reply = await self.client.txn(success=self._reads(revision))
+                if (found := _publication(self.prefix, _kvs(reply.replies))) is not None:
+                    return found
+
+    async def _next_put(self, start_revision: int) -> int:
+        async with self.client.watch(self.key, start_revision=start_revision) as watch:
+            while True:
+                for event in (await next_batch(watch)).events:
+                    if event.kind is EventKind.PUT:
+                        return event.kv.mod_revision
+
+    def _reads(self, revision: int = 0) -> list[TxnOp]:
+        return [ops.get(self.prefix + name, revision=revision) for name in _NAMES]
+
+    async def _kept(self) -> tuple[Publication | None, Publication | None]:
+        """Read the newest version and the one before it, at one revision."""
+        reads = [*self._reads(), ops.get(self._previous, prefix=True)]
+        kvs = _kvs((await self.client.txn(success=reads)).replies)
+        found = _publication(self.prefix, kvs)
+        return found, found and _publication(self._slot(found.version - 1), kvs)
+
+    def _slot(self, version: int) -> bytes:
+        return b"%s%d/" % (self._previous, version)
+
+    # --- publishing ---
+
+    async def store(self, result: bytes | Path, token: int) -> Content:
+        """Store a result of the leader with `token`; errors as for `BuildResults.store`."""
+        stored = await _transfer(partial(self._results.store, result, token))
+        is_folder = isinstance(result, Path) and await asyncio.to_thread(result.is_dir)
+        if isinstance(stored, Blob):
+            return Content(self._results.location(stored), encode_blob(stored), is_folder)
+        return Content(stored, b"", is_folder)
+
+    async def replace(
+        self, old: Publication | None, new: Content, *guards: Compare, wanted: int = 0
+    ) -> Publication | None:
+        """Publish a version unless another has followed `old`. It is safe to repeat.
+
+        Args:
+            old: the newest version, which is kept as the previous one.
+            new: the next one.
+            guards: further conditions.
+            wanted: the revision of the wish that it fulfils. A later wish stays.
+
+        Returns:
+            The newest version afterwards.
+        """
+        compare = [*guards, ops.modified(self.key, "<", (old.revision if old else 0) + 1)]
+        slot = self._slot(old.version if old else 0)
+        if old is not None:
+            await self.client.txn(compare, old.content.writes(slot))
+        writes = [
+            *new.writes(self.prefix),
+            ops.delete(self._previous, range_end=slot),
+            ops.delete(ops.prefix_end(slot), range_end=ops.prefix_end(self._previous)),
+            ops.txn([ops.modified(self.wanted_key, "==", wanted)], [ops.delete(self.wanted_key)]),
+        ]
+        reply = await self.client.txn(compare, [*writes, *self._reads()], self._reads())
+        return _publication(self.prefix, _kvs(reply.replies[-len(_NAMES) :]))
+
+    async def roll_back(self) -> Publication:
+        """See `Build.roll_back`."""
+        found, previous = await self._kept()
+        if found is None or previous is None:
+            raise Refused("this build has kept no previous version", ErrorCode.KEY_NOT_FOUND)
+        if (blob := previous.content.blob) is not None:
+            await _transfer(partial(self._results.verify, blob))
+        try:
+            newest = await self.replace(found, previous.content)
+        except MaybeDone as doubt:
+            try:
+                newest = await self.replace(found, previous.content)
+            except Unavailable:
+                raise doubt from None
+        if newest is None or newest.content != previous.content:
+            raise Contended("another version was published meanwhile, and stays")
+        return newest
+
+    async def report_lost(self, revision: int) -> None:
+        """Ask for a new version, if the newest is still that of `revision`."""
+        unchanged = [ops.modified(self.key, "==", revision), ops.missing(self.wanted_key)]
+        await self.client.txn(unchanged, [ops.put(self.wanted_key)])
+
+    async def discard(self, content: Content) -> None:
+        """Delete the blob of a result that will never be published."""
+        if (blob := content.blob) is not None:
+            await _deleting(partial(self._results.delete, blob))
+
+    async def tidy(self, token: int) -> None:
+        """Delete the superseded and unpublished blobs of the leaders before one that has led."""
+        if self._has_blobs:
+            try:
+                kept = await self._kept()  # none of those can publish after this read
+            except Unavailable as error:
+                log.warning(_NOT_DELETED, error)
+                return
+            references = [each.content.reference for each in kept if each is not None]
+            await _deleting(partial(self._results.delete_before, token, references))
+
+    # --- receiving ---
+
+    async def receive(
+        self, found: Publication, path: Path | None, load: Load | None, read: Read
+    ) -> Built:
+        """Return a version or a later one, which `read` finds; see `Build.wait`."""
+        if path is None:
+            return await self._fetch(found, None, read)
+        async with Turn(path) as turn:
+            # Another follower may have put a later version there, which must not be undone.
+            built = await self._fetch((await read()).found or found, turn, read)
+            return await loaded(built, path, load)
+
+    async def _fetch(self, found: Publication, turn: Turn | None, read: Read) -> Built:
+        """Return a version, or a newer one if its blob is deleted because of that one."""
+        while True:
+            try:
+                return Built(await self._value(found.content, turn), found.revision, found.version)
+            except (Undecodable, StorageUnavailable) as error:
+                newer = (await read()).found
+                if newer is not None and newer.revision != found.revision:
+                    found = newer
+                elif isinstance(error, Undecodable):
+                    raise VersionLost(error, found) from error
+                else:
+                    raise
+
+    async def _value(self, content: Content, turn: Turn | None) -> bytes:
+        blob = content.blob
+        if turn is not None:
+            saving = partial(self._results.save, blob or content.value, content.is_folder, turn)
+            await _transfer(saving)
+            return b""
+        return content.value if blob is None else await asyncio.to_thread(self._results.read, blob)
+
+
+class VersionLost(Undecodable):
+    """The data of the newest version are damaged or gone."""
+
+    def __init__(self, error: Undecodable, lost: Publication) -> None:
+        super().__init__(f"version {lost.version} of the build is lost: {error}")
+        self.revision = lost.revision
+
+
+async def loaded(built: Built, path: Path, load: Load | None) -> Built:
+    """Return a version with its path, and with what `load` makes of that on a thread."""
+    made = None if load is None else await outlasting(in_thread(partial(load, path)))
+    return evolve(built, path=path, loaded=made)
+
+
+async def _transfer(copy: Callable[[threading.Event], T]) -> T:
+    """Run `copy` on a thread; its argument is set when nobody waits for it any more."""
+    given_up = threading.Event()
+    try:
+        return await asyncio.to_thread(copy, given_up)
+    finally:
+        given_up.set()
+
+
+async def _deleting(delete: Callable[[], None]) -> None:
+    try:
+        await asyncio.to_thread(delete)
+    except StorageUnavailable as error:
+        log.warning(_NOT_DELETED, error)
+
+
+def _kvs(replies: Iterable[Reply]) -> dict[bytes, KeyValue]:
+    return {kv.key: kv for each in replies if isinstance(each, RangeReply) for kv in each.kvs}
+
+
+def _publication(prefix: bytes, kvs: dict[bytes, KeyValue]) -> Publication | None:
+    result, *others = (kvs.get(prefix + name) for name in _NAMES)
+    if result is None:
+        return None
+    # A key from another transaction belongs to a result that was replaced by other means.
+    blob, folder = (kv if kv and kv.mod_revision == result.mod_revision else None for kv in others)
+    described = folder or blob
+    content = Content(result.value, described.value if described else b"", folder is not None)
+    return Publication(content, result.mod_revision, result.version)

@@ -1,0 +1,194 @@
+"""Build view: has the newest version of an elected build at hand, and builds one when it is needed.
+
+Guarantee: `current` is the version in the store, or is about to be, or `error` says why not. That
+holds through outages, failed computations and restores, after which it may be an earlier version.
+Once set, it is only ever replaced by a version that was received and loaded.
+
+What breaks it: without a view that has `compute`, nobody builds.
+
+Cost: one read and one watch, and for each version what `Build.take_part` or `Build.wait` costs.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+
+from coord.client.ops import Text
+from coord.errors import CoordError, MaybeDone, NotDone, Refused, Unavailable
+from coord.protocol.model import Event
+from coord.recipes.builds.builder import Attempt, Builder, Compute
+from coord.recipes.builds.targets import has_content
+from coord.recipes.builds.turns import Turn
+from coord.recipes.builds.versions import Built, Load, VersionLost, Versions, loaded
+from coord.recipes.errors import StorageUnavailable
+from coord.recipes.parts.duty import Duty
+from coord.recipes.view import View
+
+FAILED_S = 1.0  # the pause after a failure, which doubles with each further one
+FAILED_S_MAX = 60.0
+# Followers with different blob stores find each other's versions lost, and would never rest.
+REPORT_LOST_S = 300.0
+
+log = logging.getLogger("coord")
+
+
+class BuildView(View):
+    """The newest version of a build, kept up to date. Created by `Build.follow`."""
+
+    def __init__(
+        self,
+        versions: Versions,
+        builder: Builder,
+        compute: Compute | None,
+        name: Text,
+        path: Path | None,
+        load: Load | None,
+    ) -> None:
+        super().__init__(versions.client, versions.key)
+        self._label = f"Build of {versions.prefix.decode(errors='replace')!r}"
+        self._is_patient = True
+        self._versions, self._builder = versions, builder
+        self._compute, self._name, self._path, self._load = compute, name, path, load
+        self._current: Built | None = None
+        self._reported: Built | None = None
+        self._received = 0  # the revision of the version that this process has loaded
+        self._lost = (0, -math.inf)  # the revision last reported as lost, and when
+        self._receiving = self._add_duty(self._receive)
+        if compute is not None:
+            self._building = self._add_duty(self._build)
+        if path is not None:
+            self._add_duty(self._fall_back)
+
+    @property
+    def current(self) -> Built | None:
+        """The version to use, or None before the first. It stays while `error` is set."""
+        self._notice_fork()
+        return self._current
+
+    @property
+    def error(self) -> CoordError | None:
+        """Why `current` is missing or may be out of date, or None."""
+        if (error := super().error) is None and self._current is None:
+            return Unavailable("no version has been received yet")
+        return error
+
+    async def wait(self) -> Built:
+        """Return `current` as soon as there is one. Errors as for `until`."""
+        await self.until(lambda: self._current is not None)
+        assert self._current is not None
+        return self._current
+
+    async def change(self) -> Built:
+        """Wait until `current` differs from the last result, or at first until there is one."""
+        await self.until(lambda: self._current is not self._reported)
+        assert self._current is not None
+        self._reported = self._current
+        return self._current
+
+    @property
+    def _published(self) -> int:
+        """The revision of the version in the store; 0 for none."""
+        kv = self._mirror.keys.get(self._versions.key)
+        return 0 if kv is None else kv.mod_revision
+
+    @property
+    def _is_wanted(self) -> bool:
+        is_asked_for = self._versions.wanted_key in self._mirror.keys
+        return self._following.error is None and (is_asked_for or not self._published)
+
+    def _why_stale(self) -> CoordError | None:
+        if (error := super()._why_stale()) is None and self._current and not self._published:
+            return Unavailable("the store has no version any more")
+        return error
+
+    def _take(self, events: tuple[Event, ...]) -> None:
+        if self._following.error is None:
+            self._report()
+
+    def _forked(self) -> None:
+        self._received = 0  # connections and threads of `loaded` do not work in a child
+
+    # --- duties ---
+
+    async def _build(self) -> None:
+        await self._when(self._building, lambda: self._is_wanted, self._take_part)
+
+    async def _receive(self) -> None:
+        def is_behind() -> bool:
+            return self._published not in (0, self._received)
+
+        await self._when(self._receiving, is_behind, self._fetch)
+
+    async def _when(
+        self, duty: Duty, is_due: Callable[[], bool], work: Callable[[], Awaitable[int]]
+    ) -> None:
+        """Do `work` once it is due, and wait until the mirror has the revision that it returns."""
+        if not is_due():
+            duty.works()
+            await self.until(is_due)
+        seen = self._mirror.revision
+        try:
+            revision = await work()
+        except Exception as error:
+            if isinstance(error, NotDone | MaybeDone) and not isinstance(error, StorageUnavailable):
+                raise  # of the cluster, and repeated soon
+            await self._rest_after(duty, error, seen)
+        else:
+            duty.works()
+            self._wake()
+            await self.until(lambda: self._mirror.revision >= revision)
+
+    async def _rest_after(self, duty: Duty, error: Exception, seen: int) -> None:
+        """Note a failure, and wait for some time or for a change after the revision `seen`."""
+        if not isinstance(error, CoordError):
+            log.error("%s has failed, and tries again", self._label, exc_info=error)
+            cause, error = error, Unavailable(f"it has failed with {error!r}")
+            error.__cause__ = cause
+        pause_s = min(FAILED_S * 2 ** min(duty.failures, 16), FAILED_S_MAX)
+        duty.fails(error)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(pause_s):
+                await self.until(lambda: self._mirror.revision != seen)
+
+    async def _take_part(self) -> int:
+        assert self._compute is not None
+        attempt = Attempt(self._compute, self._name, self._published)
+        async with self._builder.patient_session() as session:
+            return (await self._builder.obtain(session, attempt)).revision
+
+    async def _fetch(self) -> int:
+        versions = self._versions
+        newest = await versions.newest()
+        if newest.found is None:
+            raise Unavailable("its version was deleted")
+        try:
+            built = await versions.receive(newest.found, self._path, self._load, versions.newest)
+        except VersionLost as lost:
+            await self._report_lost(lost.revision)
+            raise
+        self._current, self._received = built, built.revision
+        return built.revision
+
+    async def _report_lost(self, revision: int) -> None:
+        now_s, (last, last_s) = asyncio.get_running_loop().time(), self._lost
+        if revision <= last or now_s >= last_s + REPORT_LOST_S:  # earlier: after a restore
+            with suppress(Refused):  # a follower may lack the permission; its `error` tells
+                await self._versions.report_lost(revision)
+                self._lost = (max(revision, last), now_s)
+
+    async def _fall_back(self) -> None:
+        """Use the copy that an earlier run has left, if the first version cannot be had."""
+        assert self._path is not None
+        await self._first_read()
+        await self.until(lambda: self._current is None and self._why_stale() is not None)
+        try:
+            async with Turn(self._path):  # a version is received in a turn too, so it comes later
+                if self._current is None and has_content(self._path):
+                    self._current = await loaded(Built(b"", 0, 0), self._path, self._load)
+                    self._wake()
+        except Exception:
+            log.exception("%s cannot use the copy in %s", self._label, self._path)
+        await asyncio.Event().wait()
