@@ -1,4 +1,8 @@
-"""Every view and every hold meets a fork, threads, an outage, a bad value and a slow neighbour.
+"""The table of adversities; its rows are in `adversities.py`.
+
+Every public recipe meets an outage, a start during it, a restore and a withdrawn permission, and
+every handler is tried as an `async def`. Views and holds also meet a fork, threads, a bad value and
+a slow neighbour.
 
 A view is current or says that it is not. A hold excludes everybody else, and ends with its block.
 """
@@ -12,17 +16,36 @@ import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from enum import Enum
 from typing import Any, NamedTuple
 
+import attrs
+import msgspec
 import pytest
 
 import coord
 from coord.client.blocking import Client, Session
-from coord.errors import Misuse
+from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.recipes import Live, blocking
-from coord.testing.local_cluster import free_base_port, started_cluster, wait_for
+from coord.testing.local_cluster import free_base_port, started_cluster
+from tests.recipes.adversities import (
+    COVERED,
+    HOLDS,
+    USES,
+    VIEWS,
+    WAIT_S,
+    Holding,
+    MakeHold,
+    MakeView,
+    Use,
+    Watched,
+    eventually,
+    follows,
+    latch,
+)
+from tests.recipes.lone_member import LoneMember
 
 pytestmark = [
     pytest.mark.integration,
@@ -30,144 +53,12 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning"),
 ]
-WAIT_S = 60.0
 _names = (f"row-{number}" for number in itertools.count())
 
 
-class Watched(NamedTuple):
-    """A view that is not open yet; `change(n)` is a write that it `shows(n)` afterwards."""
-
-    view: Any
-    change: Callable[[int], object]
-    shows: Callable[[int], bool]
-
-
-def live(client: Client, name: str) -> Watched:
-    def take(events: Any) -> None:
-        for event in events:
-            event.kv.value.decode()  # raises for the bad value
-
-    view = blocking.Live(client, f"{name}/", take)
-    return Watched(
-        view, lambda n: client.put(f"{name}/{n}"), lambda n: f"{name}/{n}".encode() in view.keys
-    )
-
-
-def config(client: Client, name: str) -> Watched:
-    view = blocking.Config(client, f"{name}/")
-    setting = view.setting("it", int, 0)
-    return Watched(view, lambda n: view.set("it", n), lambda n: setting.value == n)
-
-
-def instances(client: Client, name: str) -> Watched:
-    view = blocking.Registry(client, name[:1]).follow(name[1:])
-    return Watched(
-        view,
-        lambda n: client.put(f"{name}/it", f'{{"address": "host:{n}"}}'),
-        lambda n: [each.address for each in view.living] == [f"host:{n}"],
-    )
-
-
-def group(client: Client, name: str) -> Watched:
-    view = blocking.Group(client, f"{name}/")
-    return Watched(
-        view,
-        lambda n: client.put(f"{name}/{n}"),
-        lambda n: str(n) in [each.name for each in view.members],
-    )
-
-
-def monitor(client: Client, name: str) -> Watched:
-    view = blocking.Monitor(client, f"{name}/")
-    return Watched(view, lambda n: client.put(f"{name}/{n}"), lambda n: str(n) in view.present)
-
-
-def board(client: Client, name: str) -> Watched:
-    view = blocking.Board(client, f"{name}/")
-    return Watched(
-        view,
-        lambda n: client.put(f"{name}/it", f'{{"done": {n}}}'),
-        lambda n: [each.done for each in view.tasks.values()] == [n],
-    )
-
-
-def latch(client: Client, name: str) -> Watched:
-    """Its change is the end of the leadership, after which it leads with a larger token."""
-    view, ended = blocking.Latch(client, f"{name}/", ttl=3), {}
-
-    def change(n: int) -> None:
-        ended[n] = client.delete(f"{name}/", prefix=True).revision
-
-    def shows(n: int) -> bool:
-        leadership = view.leadership
-        if leadership is None:
-            return False
-        return client.txn([leadership.guard()]).succeeded and leadership.token > ended[n]
-
-    return Watched(view, change, shows)
-
-
-Holding = Callable[[Session], AbstractContextManager[object]]
-
-
-def block_lock(client: Client, name: str) -> Holding:
-    lock = client.lock(name, ttl=600)
-    return lambda _: lock
-
-
-def lock(client: Client, name: str) -> Holding:
-    return blocking.Lock(client, name).acquire
-
-
-def write_lock(client: Client, name: str) -> Holding:
-    return blocking.RWLock(client, name).write
-
-
-def read_and_write_lock(client: Client, name: str) -> Holding:
-    shared = blocking.RWLock(client, name)
-
-    @contextlib.contextmanager
-    def holding(session: Session) -> Iterator[None]:
-        shared.read(session).release()
-        with shared.write(session), shared.read(session):
-            yield
-
-    return holding
-
-
-def semaphore(client: Client, name: str) -> Holding:
-    return blocking.Semaphore(client, name, 1).acquire
-
-
-def multi_lock(client: Client, name: str) -> Holding:
-    return blocking.MultiLock(client, [name, f"{name}/more"]).acquire
-
-
-def election(client: Client, name: str) -> Holding:
-    shared = blocking.Election(client, f"{name}/")
-
-    @contextlib.contextmanager
-    def holding(_: Session) -> Iterator[None]:
-        with client.session(ttl=LEASE_S) as own, shared.hold(own):  # a session is one candidate
-            yield
-
-    return holding
-
-
-def membership(client: Client, name: str) -> Holding:
-    return lambda _: blocking.Group(client, f"{name}/").join("only", ttl=LEASE_S)
-
-
-LEASE_S = 10
-VIEWS = [live, config, instances, group, monitor, board, latch]
-HOLDS = [
-    *(block_lock, lock, write_lock, read_and_write_lock, semaphore, multi_lock),
-    *(election, membership),
-]
 each_view = pytest.mark.parametrize("row", VIEWS, ids=lambda row: row.__name__)
+each_use = pytest.mark.parametrize("row", USES)
 each_hold = pytest.mark.parametrize("row", HOLDS, ids=lambda row: row.__name__)
-MakeView = Callable[[Client, str], Watched]
-MakeHold = Callable[[Client, str], Holding]
 
 
 @pytest.fixture(scope="module")
@@ -185,15 +76,6 @@ def client(endpoints: str) -> Iterator[Client]:
 @pytest.fixture
 def name() -> str:
     return next(_names)
-
-
-def eventually(holds: Callable[[], object]) -> None:
-    wait_for(lambda: bool(holds()), WAIT_S, lambda: "it did not happen")
-
-
-def follows(watched: Watched, n: int) -> None:
-    watched.change(n)
-    eventually(lambda: watched.shows(n) and watched.view.error is None)
 
 
 @contextlib.contextmanager
@@ -484,3 +366,203 @@ def test_a_hold_whose_block_ended_in_an_outage_is_free_afterwards(
 ) -> None:
     contend(aftermath.client, aftermath.holds[row], row.__name__)
     assert counted(aftermath.client, f"n/{row.__name__}") == 15
+
+
+# --- every recipe ---
+
+
+def test_every_public_recipe_has_a_row() -> None:
+    def is_recipe(found: Any) -> bool:
+        is_value = isinstance(found, type) and issubclass(found, Exception | Enum | msgspec.Struct)
+        return not (is_value or attrs.has(found))
+
+    without_a_cluster = {"BlobStore", "WallTimer", "divide", "rolled_up"}
+    public = {name for name in coord.recipes.__all__ if is_recipe(getattr(coord.recipes, name))}
+    assert public - without_a_cluster == COVERED
+
+
+Outcomes = dict[str, Future[Any]]
+
+
+def for_all(work: Callable[[str], object]) -> Outcomes:
+    """Do something for all rows at once, and keep the outcome of each for its own test."""
+    with ThreadPoolExecutor(len(USES)) as pool:
+        return {row: pool.submit(work, row) for row in USES}
+
+
+class Program:
+    """A client with all rows open, under names that begin with `prefix`."""
+
+    def __init__(self, client: Client, prefix: str) -> None:
+        self._client, self._prefix = client, prefix
+        self._blocks = {row: ExitStack() for row in USES}
+        self.uses: dict[str, Use] = {}
+
+    def open(self, row: str) -> Use:
+        if row not in self.uses:
+            opening = USES[row](self._client, f"{self._prefix}-{row}")
+            self.uses[row] = self._blocks[row].enter_context(opening)
+        return self.uses[row]
+
+    def work(self, n: int) -> Outcomes:
+        return for_all(lambda row: self.open(row).work(n))
+
+    def close(self) -> None:
+        for outcome in for_all(lambda row: self._blocks[row].close()).values():
+            outcome.result()
+
+
+class Story(NamedTuple):
+    """What became of each row, as one member went through all adversities."""
+
+    before: list[Outcomes]
+    start_in_outage: Outcomes
+    after_outage: list[Outcomes]
+    after_restore: list[Outcomes]
+    while_denied: Outcomes
+    after_denial: Outcomes
+
+
+@pytest.fixture(scope="module")
+def story(tmp_path_factory: pytest.TempPathFactory) -> Story:
+    with ExitStack() as stack:
+        member = stack.enter_context(LoneMember(tmp_path_factory.mktemp("story")))
+
+        def program(prefix: str, timeout: float, **access: Any) -> Program:
+            client = coord.connect(member.endpoints, timeout=timeout, **access)
+            made = Program(stack.enter_context(client), prefix)
+            return stack.enter_context(contextlib.closing(made))
+
+        early = program("early", WAIT_S)
+        before = [early.work(1)]
+        member.save()
+        before.append(early.work(2))
+        member.restore()
+
+        def goes_back(row: str) -> None:
+            if (shows := early.uses[row].shows) is not None:
+                eventually(lambda: shows(1) and not shows(2))
+
+        after_restore = [for_all(goes_back), early.work(2)]
+
+        member.stop()
+        late = program("late", 8)
+        start_in_outage = for_all(late.open)
+        member.start()
+        after_outage = [early.work(3), late.work(1)]
+        early.close()
+        late.close()
+
+        root = stack.enter_context(
+            coord.connect(member.endpoints, timeout=WAIT_S, user="root", password="of root")
+        )
+        root.auth.add_user("root", "of root", ["root"])
+        root.auth.add_role("all")
+        root.auth.grant_permission("all", "readwrite", "", prefix=True)
+        root.auth.add_user("app", "of the app", ["all"])
+        root.auth.enable()
+        limited = program("limited", WAIT_S, user="app", password="of the app")
+        before.append(limited.work(1))
+        root.auth.revoke_role("app", "all")
+
+        def notices(row: str) -> None:
+            use = limited.uses[row]
+            if (error := use.error) is not None:
+                eventually(lambda: "permission denied" in str(error()))
+            else:
+                with pytest.raises(Refused, match="permission denied"):
+                    use.work(2)
+
+        while_denied = for_all(notices)
+        root.auth.grant_role("app", "all")
+        return Story(
+            before, start_in_outage, after_outage, after_restore, while_denied, limited.work(3)
+        )
+
+
+@each_use
+def test_a_recipe_equals_the_store_after_a_restore_and_goes_on(row: str, story: Story) -> None:
+    for outcomes in (*story.before, *story.after_restore):
+        outcomes[row].result()
+
+
+@each_use
+def test_a_recipe_outlasts_an_outage_and_a_start_during_it(row: str, story: Story) -> None:
+    error = story.start_in_outage[row].exception()
+    # Entering these two promises a read or a write, so they say that they have not started.
+    assert isinstance(error, Unavailable | MaybeDone) if row in {"mirror", "service"} else not error
+    for outcomes in story.after_outage:
+        outcomes[row].result()
+
+
+@each_use
+def test_a_recipe_tells_of_a_withdrawn_permission_and_goes_on(row: str, story: Story) -> None:
+    story.while_denied[row].result()
+    story.after_denial[row].result()
+
+
+# --- an async handler ---
+
+
+def _of_view(make: Callable[[Client, str, Any], Any]) -> Callable[[Client, str, Any], None]:
+    def give(client: Client, name: str, handler: Any) -> None:
+        with make(client, f"{name}/", handler):
+            client.put(f"{name}/it", "1")
+            eventually(lambda: handler.calls)
+
+    return give
+
+
+def _after(view: Any, register: Callable[[Any], object]) -> Any:
+    register(view)
+    return view
+
+
+def _leading(client: Client, name: str, **handlers: Any) -> None:
+    with blocking.Latch(client, f"{name}/", **handlers) as view:
+        view.wait()
+
+
+HANDLERS: dict[str, Callable[[Client, str, Any], object]] = {
+    "Live.take": _of_view(blocking.Live),
+    "Config.on_change.handler": _of_view(
+        lambda c, key, h: _after(blocking.Config(c, key), lambda it: it.on_change("it", h))
+    ),
+    "Setting.on_change.handler": _of_view(
+        lambda c, key, h: _after(
+            blocking.Config(c, key), lambda it: it.setting("it", int, 0).on_change(h)
+        )
+    ),
+    "Monitor.on.handler": _of_view(
+        lambda c, key, h: _after(blocking.Monitor(c, key), lambda it: it.on(h))
+    ),
+    "Latch.on_leading": lambda c, name, h: _leading(c, name, on_leading=h),
+    "Latch.on_ended": lambda c, name, h: _leading(c, name, on_ended=h),
+    "Build.follow.compute": _of_view(lambda c, key, h: blocking.Build(c, key).follow(h)),
+    "Build.take_part.compute": lambda c, name, h: blocking.Build(c, name).take_part(None, h),
+    "Build.follow.load": lambda c, name, h: blocking.Build(c, name).follow(into=name, load=h),
+    "Build.result.load": lambda c, name, h: blocking.Build(c, name).result(into=name, load=h),
+    "Build.wait.load": lambda c, name, h: blocking.Build(c, name).wait(into=name, load=h),
+    "Build.take_part.load": lambda c, name, h: blocking.Build(c, name).take_part(
+        None, str, into=name, load=h
+    ),
+    "AtomicValue.update.change": lambda c, name, h: blocking.AtomicValue(c, name).update(h),
+    "View.until.holds": lambda c, name, h: blocking.Live(c, name).until(h),
+    "transact.work": lambda c, name, h: blocking.transact(c, h),
+    "session.on_lost": lambda c, name, h: c.session(on_lost=h),
+}
+
+
+@pytest.mark.parametrize("row", HANDLERS)
+def test_an_async_handler_runs_or_is_refused(row: str, client: Client, name: str) -> None:
+    async def handler(*arguments: object) -> str:
+        calls.append(arguments)
+        return "its result"
+
+    calls = vars(handler)["calls"] = []
+    try:
+        HANDLERS[row](client, name, handler)
+    except Misuse as error:
+        assert ("async def" in str(error), calls) == (True, [])  # noqa: PT017 - either is right
+    else:
+        assert calls
