@@ -239,7 +239,8 @@ def _all_behind(given: dict[str, Any]) -> dict[str, Any]:
 
 def _face(portal: Portal, result: Any) -> Any:
     """Return a face for a result that lives on the client's event loop, else the result itself."""
-    return wrap(portal, result) if inspect.isasyncgen(result) or has_waits(type(result)) else result
+    lives_there = inspect.isasyncgen(result) or isinstance(result, View) or has_waits(type(result))
+    return wrap(portal, result) if lives_there else result
 
 
 def has_waits(kind: type) -> bool:
