@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from datetime import timedelta
 from os import PathLike
 from pathlib import Path
-from typing import Any, NoReturn, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from coord.aliases import Duration
 from coord.client.blocking import Client, Session
@@ -271,19 +271,6 @@ class DoubleBarrier:
         timeout: Duration | None = ...,
     ) -> Inside:
         """Enter, and wait until all participants have. If cancelled, this one has not entered."""
-
-class Duty:
-    """Repeats a step for as long as it runs."""
-    @property
-    def error(self) -> CoordError | None: ...
-    @property
-    def failures(self) -> int: ...
-    def repeat(self, step: Callable[[], Awaitable[object]]) -> NoReturn:
-        """Await `step()` again and again. The step calls `works` as soon as it knows that."""
-    def works(self) -> None:
-        """Clear the error."""
-    def fails(self, error: CoordError) -> None:
-        """Set the error."""
 
 class Election:
     """One election. All who use the same prefix take part in it."""

@@ -137,6 +137,8 @@ class _ClassStub:
     def _method(
         self, source: "_Source", node: ast.FunctionDef | ast.AsyncFunctionDef
     ) -> Iterator[tuple[str, str]]:
+        if node.name.startswith("_") and not node.name.endswith("__"):
+            return  # what it returns needs no face
         returns = self._returned(source, node.returns)
         words = ast.get_docstring(node)
         body = f'"""{words.splitlines()[0]}"""' if words else "..."

@@ -335,7 +335,14 @@ def mirror(client: Client, name: str) -> Iterator[Use]:
             client.put(f"{name}/{n}")
             eventually(lambda: shows(n))
 
-        yield Use(follow, shows)
+        def error() -> CoordError | None:
+            try:
+                copy.change()
+            except CoordError as raised:
+                return raised
+            return None
+
+        yield Use(follow, shows, error)
 
 
 @use
