@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from pathlib import Path
 
-from coord.workers import App, AsyncFlow, Flow, JobFailed, Kit, NoRetry, Unique
+from coord.workers import App, AsyncFlow, Done, Flow, JobFailed, Kit, NoRetry, Unique
 
 app = App()
 
@@ -63,9 +63,13 @@ def book(what: str, price: int) -> Booking:
     return Booking(tell(f"booked {what}").split()[-1], price)
 
 
+class Declined(NoRetry):
+    """The bank refuses a card."""
+
+
 def charge(who: object, amount: int) -> Booking:
     if amount > 500:
-        raise NoRetry(f"the card of {who} is declined")
+        raise Declined(f"the card of {who} is declined")
     return Booking(tell(f"charged {who}").split()[-1], amount)
 
 
@@ -89,8 +93,14 @@ async def use_tool(name: str) -> str:
     return tell(f"used {name}")
 
 
-def insert(lines: list[bytes]) -> None:
-    tell(f"inserted {len(lines)} lines")
+def insert(path: Path, offset: int) -> int | None:
+    """Insert the next lines of a file; return where they end, or None if there are none."""
+    with path.open("rb") as file:
+        file.seek(offset)
+        if not (lines := file.readlines(1_000)):
+            return None
+        tell(f"inserted {len(lines)} lines")
+        return file.tell()
 
 
 # --- the functions --------------------------------------------------------------------------------
@@ -131,28 +141,33 @@ def nightly(flow: Flow, day: date) -> int:
     return sum(each.result() for each in app.results(handles) if each.error is None)
 
 
+def poll(flow: Flow, state: str) -> str | Done[None]:
+    flow.sleep(minutes=10)
+    state = flow.step(ask_carrier, state)
+    return Done(None) if state == "delivered" else state
+
+
 @app.job
 def follow(flow: Flow) -> None:
     """5. Asking another system until it is done."""
-    state = flow.saved("new")
-    while state != "delivered":
-        flow.sleep(minutes=10)
-        state = flow.save(flow.step(ask_carrier, state))
+    flow.repeat(poll, "new")
+
+
+async def turn(flow: AsyncFlow, talk: list[str]) -> list[str] | Done[str]:
+    answer = await flow.step(ask_model, talk)
+    found = await asyncio.gather(*(flow.step(use_tool, each) for each in answer.tools))
+    return [*talk, *found] if found else Done(answer.text)
 
 
 @app.job
 async def agent(flow: AsyncFlow, task: str) -> str:
     """6. A model that uses tools, several at once."""
-    talk = await flow.saved([task])
-    while (answer := await flow.step(ask_model, talk)).tools:
-        found = await asyncio.gather(*(flow.step(use_tool, each) for each in answer.tools))
-        talk = await flow.save([*talk, *found])
-    return answer.text
+    return await flow.repeat(turn, [task])
 
 
-@app.job
+@app.job(undo_for=[Declined])
 def trip(flow: Flow, who: str) -> None:
-    """7. A saga: if a step fails for good, the earlier ones are undone."""
+    """7. A saga: if the card is declined, the earlier steps are undone."""
     flight = flow.step(book, "flight", 400)
     flow.undo(tell, f"cancelled {flight.id}")
     hotel = flow.step(book, "hotel", 300)
@@ -160,24 +175,26 @@ def trip(flow: Flow, who: str) -> None:
     flow.step(charge, who, flight.price + hotel.price)
 
 
+def load_part(flow: Flow, offset: int, path: Path) -> int | Done[None]:
+    return flow.step(insert, path, offset) or Done(None)
+
+
 @app.job
 def load(flow: Flow, path: Path) -> None:
     """8. A long import that resumes."""
-    with path.open("rb") as file:
-        file.seek(flow.saved(0))
-        while lines := file.readlines(1_000):
-            flow.step(insert, lines)
-            flow.save(file.tell())
+    flow.repeat(load_part, 0, path)
+
+
+def bill_month(flow: Flow, month: Month, tenant: str) -> Month | Done[None]:
+    flow.sleep_until(month.end)
+    flow.step(tell, f"billed {tenant} for {month.year}-{month.number:02}")
+    return month.next
 
 
 @app.job(unique=Unique(key="{tenant}", policy="keep"))
 def bill(flow: Flow, tenant: str, month: Month) -> None:
     """9. A function that never ends."""
-    month = flow.saved(month)
-    while True:
-        flow.sleep_until(month.end)
-        flow.step(tell, f"billed {tenant} for {month.year}-{month.number:02}")
-        month = flow.save(month.next)
+    flow.repeat(bill_month, month, tenant)
 
 
 async def buy(order: int) -> str:

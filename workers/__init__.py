@@ -43,7 +43,9 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.errors": "Cancelled JournalNotEditable NotMendable StepFailed",
         "coord.workers.flows.flow": "Flow",
         "coord.workers.flows.history": "HistoryEntry",
+        "coord.workers.flows.repeat": "Done",
         "coord.workers.flows.replay.first": "OnSignal Winner",
+        "coord.workers.flows.search": "FoundFlow",
         "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.flows.suspensions": "SuspendedGroup",
         "coord.workers.gates.conditions": (

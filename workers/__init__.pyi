@@ -67,8 +67,10 @@ from coord.workers.flows.errors import NotMendable as NotMendable
 from coord.workers.flows.errors import StepFailed as StepFailed
 from coord.workers.flows.flow import Flow as Flow
 from coord.workers.flows.history import HistoryEntry as HistoryEntry
+from coord.workers.flows.repeat import Done as Done
 from coord.workers.flows.replay.first import OnSignal as OnSignal
 from coord.workers.flows.replay.first import Winner as Winner
+from coord.workers.flows.search import FoundFlow as FoundFlow
 from coord.workers.flows.store import FlowStore as FlowStore
 from coord.workers.flows.store import FlowView as FlowView
 from coord.workers.flows.suspensions import SuspendedGroup as SuspendedGroup

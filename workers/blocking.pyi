@@ -3,7 +3,7 @@
 import builtins
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date, datetime, timedelta
-from typing import Any, Literal
+from typing import Any
 
 from coord.aliases import Duration
 from coord.client.blocking import Client
@@ -12,7 +12,8 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.catalog import Application
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.history import HistoryEntry
-from coord.workers.flows.store import FlowView
+from coord.workers.flows.search import FoundFlow
+from coord.workers.flows.store import Choice, FlowView
 from coord.workers.flows.suspensions import SuspendedGroup
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
@@ -79,14 +80,20 @@ class FlowStore:
         """Forget the records from a step on, and let the job continue there."""
     def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:
         """Set the result of a step or a wait, and let the job continue."""
-    def resolve(
-        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ...
-    ) -> None:
+    def resolve(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> None:
         """Decide about the call at which a job is suspended, and let the job continue."""
-    def resolve_all(
-        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ...
-    ) -> int:
+    def resolve_all(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> int:
         """Decide like `resolve`, also for all jobs of the function that have the same cause."""
+    def find(
+        self,
+        name: str = ...,
+        *,
+        waits_for: str = ...,
+        state: Mapping[str, object] | None = ...,
+        queue: str = ...,
+        limit: int = ...,
+    ) -> list[FoundFlow]:
+        """Return the functions that have begun and not finished, and meet all given conditions."""
     def suspended(self, queue: str = ...) -> list[SuspendedGroup]:
         """Return the suspended jobs of a queue or of all by cause, the largest group first."""
 

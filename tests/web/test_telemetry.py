@@ -365,3 +365,59 @@ def test_jobs_import_none_of_the_integrated_libraries():
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
     others = {"django", "flask", "opentelemetry", "sentry_sdk", "sqlalchemy", "psycopg", "fsspec"}
     assert others.isdisjoint(loaded)
+
+
+def shipping(app, *errors):
+    left = list(errors)
+
+    def ship() -> None:
+        if left:
+            raise NameError if left == [NameError] else left.pop(0)  # a mistake stays
+
+    @app.job(attempts_max=2, backoff=Backoff(1))
+    def order(flow: Flow) -> None:
+        flow.step(ship)
+        flow.step(ship)
+
+    return order
+
+
+def test_each_attempt_of_a_step_has_a_span_within_that_of_its_run(observer):
+    app = App()
+    order = shipping(app, OSError)
+    with Kit(app) as kit:
+        order.enqueue()
+        kit.advance(seconds=1)
+    spans = observer.spans("INTERNAL")
+    assert [(span.name, *span.attributes.values()) for span in spans] == [
+        ("step ship", "ship#1", 1, "OSError"), ("step ship", "ship#1", 2),
+        ("step ship", "ship#2", 1),
+    ]  # fmt: skip
+    runs = {span.context.span_id for span in observer.spans("CONSUMER")}
+    assert {span.parent.span_id for span in spans} == runs
+
+
+@pytest.mark.parametrize("error", [OSError, NameError])
+def test_sentry_gets_one_event_for_a_step_that_fails_or_suspends(sent, error):
+    app = App(hooks=[Sentry()])
+    order = shipping(app, error, error)
+    with Kit(app, check_flows=False) as kit:
+        order.enqueue()
+        kit.advance(hours=1)
+    (event,) = sent("event")
+    assert event["exception"]["values"][-1]["type"] == error.__name__
+    assert event["tags"]["coord.step.name"] == "ship#1"
+
+
+def test_sentry_gets_one_event_for_a_suspension_without_an_error(sent):
+    app = App(hooks=[Sentry()])
+
+    @app.job
+    def order(flow: Flow) -> None:
+        flow.wait("approval", bool)
+
+    with Kit(app, check_flows=False) as kit:
+        order.enqueue().signal("approval", "yes")
+        kit.advance(hours=1)
+    (event,) = sent("event")
+    assert event["message"].startswith("job order is suspended: the signal 'approval'")

@@ -6,7 +6,7 @@
     steps              options, names and values of steps
     values, classes    values with their classes and codecs
     identity, digests  hashes of arguments
-    loop               the iterators of `flow.loop`
+    repeat, loop       the rounds of `flow.repeat`, and the iterators of the older `flow.loop`
     reachable          the code that a function leads to, and the imports within it
     scheduler, tasks   the tasks of an async function: their order, and their cancellation
     asyncio_hooks      makes the tasks and timers of asyncio those of the function
@@ -15,6 +15,8 @@
     waker              wakes functions whose signals, jobs or fixes have come
     suspensions        the index of suspended jobs
     check              replays waiting jobs against a release, without any effect
+    foreseen_waits     the signals that the code of a function waits for, by its source
+    search             finds functions by their state, and by the signal that they wait for
     retention          forwards the signals of finished functions, and deletes expired histories
     store              reading and mending a journal from outside
     plaintext          refuses unencrypted signals and answers for an encrypted job

@@ -6,7 +6,17 @@ import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, get_args, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    ParamSpec,
+    TypeVar,
+    Unpack,
+    cast,
+    get_args,
+    overload,
+)
 
 from attrs import frozen
 
@@ -21,6 +31,7 @@ from coord.workers.flows.flow import within_limit
 from coord.workers.flows.loop import AsyncLoop
 from coord.workers.flows.messages import Answer, Enqueue, Request, decode_answer
 from coord.workers.flows.pending_call import PendingCall
+from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
@@ -45,6 +56,7 @@ from coord.workers.jobs.waits import Told
 P = ParamSpec("P")
 R = TypeVar("R")
 D = TypeVar("D")
+S = TypeVar("S")
 Awaited = Coroutine[Any, Any, R]
 _AMONG_TASKS = (Turn, Begin, Settled, Race)  # effects that a single task passes at once
 _READS = frozenset(get_args(Request))
@@ -52,7 +64,7 @@ _WORK = _READS | {Flush, Invoke, Linger}  # during which the function is not sus
 
 
 class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
-    """Flow for an `async def`: `step`, `sleep`, `sleep_until`, `wait`, `saved`, `save` are awaited.
+    """Flow for an `async def`: the calls that can wait, such as `step` and `sleep`, are awaited.
 
     They can be used in any task of the function, as with `gather` or a TaskGroup. The function is
     suspended when all its tasks wait. A step that is not a coroutine function runs in a thread.
@@ -99,6 +111,25 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     async def _fan_out(self, calls: Iterable[Call[R]], concurrency: int) -> list[JobResult[R]]:
         handles = await self._producer.enqueue_many_async(self._bounded(calls, concurrency))
         return [each async for each in self._producer.results_async(handles)]
+
+    def repeat(
+        self,
+        round_: Callable[Concatenate["AsyncFlow", S, P], Awaited[S | Done[R]]],
+        state: S,
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> Awaited[R]:
+        """See `Flow.repeat`; only for the function's own task, while no other one uses the flow."""
+
+        async def repeat(state: S) -> R:
+            rounds = Rounds(self._replay, self._strand(), round_, args, kwargs)
+            state = await self._drive(rounds.begin(state))
+            while not isinstance(returned := await round_(self, state, *args, **kwargs), Done):
+                state = await self._drive(rounds.save(returned))
+            return cast("R", returned.value)
+
+        return PendingCall(repeat(state), self._replay.run)
 
     @overload
     def loop(self, *, state: Any = None, kind: Any = None) -> AsyncLoop[int]: ...

@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import functools
+import itertools
 import threading
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
@@ -10,24 +11,33 @@ from typing import Any
 from attrs import evolve, frozen
 
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.paging import read_keys
+from coord.recipes.parts.interfaces import only
 from coord.workers.app.context import Declaration, Snooze
 from coord.workers.app.runnable import Runnable
 from coord.workers.errors import BadArguments
 from coord.workers.flows import messages
-from coord.workers.flows.records import SUSPENDED, Record, decode_record
+from coord.workers.flows.foreseen_waits import SignalWait, foreseen_waits
+from coord.workers.flows.records import SUSPENDED, Kind, Record, Status, decode_record
 from coord.workers.flows.replay.run import Checked
-from coord.workers.flows.steps import message_of
-from coord.workers.flows.store import FlowStore
+from coord.workers.flows.replay.signals import doubt_about, head_of, signal_fault
+from coord.workers.flows.steps import encode_value, message_of
+from coord.workers.flows.store import Choice, FlowStore, is_like
+from coord.workers.flows.values import Values
+from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.durable import RECORDS, FlowKeys, decode_act
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.lookup import JobStatus, find_all
+from coord.workers.jobs.queues import queues
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
+from coord.workers.worker_registry import knowing_workers
 
 JOBS_AT_ONCE = 100
 JOURNALS_AT_ONCE = 10  # in memory
+Find = Callable[[str], Runnable | None]
+"""Returns the function of a release that has a name."""
 Release = Callable[[str], tuple[Runnable, Parameters] | None]
 
 
@@ -40,11 +50,13 @@ class Forecast:
             the release would take the job; or "depends" on the result of an added call.
         cause: why it does not continue, in words that jobs with the same cause share.
         note: the details for this job, and what helps.
+        suspension: the record that the job would get, if it would be suspended.
     """
 
     outcome: str
     cause: str = ""
     note: str = ""
+    suspension: Record | None = None
 
 
 class DryRun:
@@ -54,7 +66,12 @@ class DryRun:
     is_dry, is_over, is_stopping = True, False, False
 
     def __init__(
-        self, job_id: JobId, job: Job, stored: Mapping[str, bytes], cancel: str | None
+        self,
+        job_id: JobId,
+        job: Job,
+        stored: Mapping[str, bytes],
+        cancel: str | None,
+        signals: Mapping[str, bytes],
     ) -> None:
         self.id, self.queue, self.job = str(job_id), job_id.queue, job
         self.name, self.tags, self.link = job.name, job.tags, self
@@ -64,10 +81,10 @@ class DryRun:
         self.on_flow_message: Callable[[bytes], None] | None = None
         self.guessed = ""
         """The added call that has returned None in place of its result."""
-        self.waits: list[tuple[str, Any, str]] = []
+        self.waits: list[SignalWait] = []
         """The name, the type and the line of each signal that it has come to wait for."""
         self.declared: Declaration | None = None
-        self._stored, self._cancel = stored, cancel
+        self._stored, self._cancel, self._signals = stored, cancel, signals
         self._suspension: Record | None = None
 
     def send(self, body: bytes) -> None:
@@ -92,9 +109,10 @@ class DryRun:
 
     def forecast(self, error: BaseException | None) -> Forecast:
         """Return what follows from the way in which the replay has ended."""
-        if record := self._suspension:
-            found = Forecast("suspended", record.cause, record.note)
-        elif error is None or isinstance(error, Checked | Snooze):
+        goes_on = error is None or isinstance(error, Checked | Snooze)
+        if record := self._suspension or (self._unreadable_signal() if error and goes_on else None):
+            found = Forecast("suspended", record.cause, record.note, record)
+        elif goes_on:
             found = Forecast("continues")
         else:
             found = Forecast("fails", f"it raises {type(error).__name__}", message_of(error))
@@ -103,59 +121,143 @@ class DryRun:
         then = f"with None, {found.cause}" if found.cause else "with None, it continues"
         return Forecast("depends", f"the added {self.guessed} decides; {then}", found.note)
 
+    def _unreadable_signal(self) -> Record | None:
+        """Return the suspension for a stored signal that no wait of its name can read, if any."""
+        declared = self.declared
+        if declared is None or not self._signals or self._cancel is not None:
+            return None
+        later = foreseen_waits(declared.function, declared.module) if declared.function else []
+        values = Values(declared.codecs, self.name, is_lenient=declared.is_lenient)
+        now = {each[0]: each for each in self.waits}  # these get the first signal of their name
+        for head in itertools.starmap(head_of, self._signals.items()):
+            waits = [each for each in (*self.waits, *later) if each[0] == head.name]
+            waits = [now.pop(head.name)] if head.name in now else waits
+            faults = [signal_fault(values, declared.codecs, head.signal, e[1]) for e in waits]
+            if faults and all(faults):
+                doubt = doubt_about(self.id, head, waits[0][2], faults[0])
+                if RECORDS + doubt.resolution not in self._stored:
+                    return Record(
+                        Kind.SUSPENSION, Status.WAITING, line=doubt.line, note=doubt.note,
+                        value=encode_value(doubt.resolution), hint=doubt.choice.encode(),
+                        function=self.name, cause=doubt.cause,
+                    )  # fmt: skip
+        return None
+
 
 async def check_jobs(
-    site: Site, find: Callable[[str], Runnable | None], is_wanted: Callable[[JobStatus], bool]
+    site: Site, find: Find, is_wanted: Callable[[JobStatus], bool]
 ) -> AsyncIterator[tuple[JobStatus, Forecast]]:
-    """Yield the forecast for each durable job that has started, and is neither finished nor dead.
+    """Yield the forecast for each wanted durable job that has not finished.
 
-    Args:
-        site: the jobs.
-        find: returns the function of the release with a name.
-        is_wanted: tells which jobs to replay.
+    For a dead one, it is that of its retry.
     """
+    release = _release(find)
+    async for jobs in _unfinished_jobs(site, find):
+        jobs = list(filter(is_wanted, jobs))
+        for first in range(0, len(jobs), JOURNALS_AT_ONCE):
+            some = jobs[first : first + JOURNALS_AT_ONCE]
+            for each in zip(some, await _forecasts(site, some, release), strict=True):
+                yield each
 
+
+async def resolve_checked(
+    flows: FlowStore, site: Site, find: Find, job_id: JobId, choice: Choice, *, by: str, alike: bool
+) -> int:
+    """Decide like `FlowStore.resolve`, also for jobs that a release has yet to suspend.
+
+    With `alike`, it decides for all jobs of the function with that cause. Returns how many.
+
+    Raises:
+        NotMendable: the job neither has nor would have a cause that takes this choice; or some of
+            the others were running, and only they are not decided.
+        UnknownJob: the job is unknown, or no longer known.
+    """
+    view = await flows.view(job_id)
+    like, foreseen = view.suspension, None
+    if choice not in view.choices and view.found.job is not None:
+        like = foreseen = (await _forecasts(site, [view.found], _release(find)))[0].suspension
+    await flows._resolve(job_id, choice, by, foreseen=foreseen)
+    await flows.activity.record("resolve_all" if alike else "resolve", "job", job_id, choice, by)
+    if not alike or like is None:
+        return 1
+
+    def is_other(found: JobStatus) -> bool:
+        return found.name == view.found.name and found.id != job_id
+
+    others = {
+        found.id: forecast.suspension
+        async for found, forecast in check_jobs(site, find, is_other)
+        if forecast.suspension and is_like(forecast.suspension, like)
+    }
+    return await flows._resolve_others(job_id, like, choice, by, others)
+
+
+def _release(find: Find) -> Release:
     @functools.cache
     def release(name: str) -> tuple[Runnable, Parameters] | None:
         function = find(name)
         return (evolve(function, hooks=()), function.parameters) if function else None
 
-    async for jobs in _started_jobs(site):
-        jobs = list(filter(is_wanted, jobs))
-        for first in range(0, len(jobs), JOURNALS_AT_ONCE):
-            some = jobs[first : first + JOURNALS_AT_ONCE]
-            runs = await _load(site, some)
-            # A `def` may block, and an `async def` changes the event loop that it runs on.
-            forecasts = await asyncio.to_thread(_replay_all, runs, release)
-            for each in zip(some, forecasts, strict=True):
-                yield each
+    return release
 
 
-async def _started_jobs(site: Site) -> AsyncIterator[list[JobStatus]]:
-    async def found(ids: list[JobId]) -> list[JobStatus]:
-        jobs = await find_all(site, ids)
-        return [e for e in jobs if e and e.job and e.job.is_durable and e.state is not State.DEAD]
+async def _forecasts(site: Site, jobs: list[JobStatus], release: Release) -> list[Forecast]:
+    runs = await asyncio.gather(*(_load(site, each) for each in jobs))
+    # A `def` may block, and an `async def` changes the event loop that it runs on.
+    return await asyncio.to_thread(_replay_all, runs, release)
+
+
+async def _unfinished_jobs(site: Site, find: Find) -> AsyncIterator[list[JobStatus]]:
+    """Yield the jobs that have a journal, and then those of durable functions that have none."""
+    seen: set[JobId] = set()
+    names: set[str] = set()
+
+    async def with_journal(ids: list[JobId]) -> list[JobStatus]:
+        jobs = [e for e in await find_all(site, ids) if e and e.job and e.job.is_durable]
+        seen.update(each.id for each in jobs)
+        names.update(each.name for each in jobs)
+        return jobs
 
     ids: list[JobId] = []
     async for job_id in FlowStore(site.client, site.places, site.timer).ids(2**63):
         if ids and (len(ids) == JOBS_AT_ONCE or job_id.queue != ids[0].queue):
-            yield await found(ids)
+            yield await with_journal(ids)
             ids = []
         ids.append(job_id)
-    yield await found(ids)
+    yield await with_journal(ids)
+    for worker in await knowing_workers(site.client, site.places):  # the release may lack theirs
+        known = worker.known.functions if worker.known else {}
+        names.update(name for name, each in known.items() if each.version)
+
+    @functools.cache
+    def is_durable(name: str) -> bool:
+        return name in names or bool((function := find(name)) and function.version)
+
+    jobs: list[JobStatus] = []
+    for queue, state in itertools.product(await queues(site), (*WAITING, State.DEAD)):
+        async for found in every_job(site, queue, state):
+            if found.job and found.id not in seen and is_durable(found.name):
+                seen.add(found.id)
+                jobs.append(found)
+            if len(jobs) == JOBS_AT_ONCE:
+                yield jobs
+                jobs = []
+    yield jobs
 
 
-async def _load(site: Site, jobs: list[JobStatus]) -> list[DryRun]:
-    keys = [FlowKeys(site.places, each.id) for each in jobs]
-    cancels = await read_keys(site.client, [each.undo for each in keys])
-    journals = await asyncio.gather(*(read_all(site.client, k.prefix, prefix=True) for k in keys))
-    runs = []
-    for found, key, cancel, (kvs, _) in zip(jobs, keys, cancels, journals, strict=True):
-        assert found.job is not None
-        stored = {name[len(key.prefix) :].decode(): kv.value for name, kv in kvs.items()}
-        act = decode_act(cancel.value) if cancel else None
-        runs.append(DryRun(found.id, found.job, stored, act.what if act else None))
-    return runs
+async def _load(site: Site, found: JobStatus) -> DryRun:
+    assert found.job is not None
+    keys = FlowKeys(site.places, found.id)
+
+    async def named(prefix: bytes) -> dict[str, bytes]:
+        kvs, _ = await read_all(site.client, prefix, prefix=True)
+        return {key[len(prefix) :].decode(errors="replace"): kvs[key].value for key in sorted(kvs)}
+
+    stored, signals, undo = await asyncio.gather(
+        named(keys.prefix), named(keys.signals), site.client.get(keys.undo)
+    )
+    act = decode_act(kv.value) if (kv := only(undo)) else None
+    return DryRun(found.id, found.job, stored, act.what if act else None, signals)
 
 
 def _replay_all(runs: list[DryRun], release: Release) -> list[Forecast]:
@@ -168,6 +270,8 @@ def _replay(run: DryRun, declared: tuple[Runnable, Parameters] | None) -> Foreca
     function, parameters = declared
     if fault := parameters.fault(run.job.args):
         return Forecast("stranded", fault)
+    if not function.version:  # the job has not begun, and a plain function cannot run dry
+        return Forecast("continues")
     try:
         called: Any = function.call(run, run.job.args)  # type: ignore[arg-type]
         if function.is_async:

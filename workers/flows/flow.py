@@ -4,7 +4,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import ExitStack, nullcontext
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, cast, overload
 
 from attrs import frozen
 
@@ -17,6 +17,7 @@ from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.loop import Loop
 from coord.workers.flows.messages import Answer, decode_answer
+from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Begin,
@@ -41,6 +42,7 @@ from coord.workers.jobs.waits import Told
 P = ParamSpec("P")
 R = TypeVar("R")
 D = TypeVar("D")
+S = TypeVar("S")
 
 
 class Flow(FlowBase[None, Winner]):
@@ -105,6 +107,38 @@ class Flow(FlowBase[None, Winner]):
             self._producer.results(self._producer.enqueue_many(self._bounded(calls, concurrency)))
         )
 
+    def repeat(
+        self,
+        round_: Callable[Concatenate["Flow", S, P], S | Done[R]],
+        state: S,
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> R:
+        """Call `round_(flow, state, *args)` with the state that it has last returned, until Done.
+
+        After each round, the state replaces the records of that round, so a replay starts at the
+        current one. Everything that later rounds need must be in the state. Loops nest.
+
+        Args:
+            round_: makes calls like the body, and returns the next state, or `Done(result)`.
+            state: the first state. Each round gets a copy, with its classes.
+            args, kwargs: given to each round, which must not change them.
+
+        Returns:
+            The value of `Done`.
+
+        Raises:
+            Misuse: a round that is not the last has planned an undo or spawned a job; or, which
+                suspends the job, its state cannot be kept in 1,023 KiB, or it has changed an
+                argument or a variable of the body.
+        """
+        rounds = Rounds(self._replay, self._strand(), round_, args, kwargs)
+        state = self._call(rounds.begin(state))
+        while not isinstance(returned := round_(self, state, *args, **kwargs), Done):
+            state = self._call(rounds.save(returned))
+        return cast("R", returned.value)
+
     @overload
     def loop(self, *, state: Any = None, kind: Any = None) -> Loop[int]: ...
     @overload
@@ -114,6 +148,7 @@ class Flow(FlowBase[None, Winner]):
     ) -> Loop[Any]:
         """Return items for a `for` that deletes the records of each finished round. Loops nest.
 
+        New code is safer with `repeat`.
         A replay starts at the current round, so what a round leaves for later must be in the
         `state` of the returned object.
 

@@ -6,20 +6,22 @@ the loop finds the variables that it has set.
 
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any, Generic, NoReturn, TypeVar
 
+from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.errors import misuse
+from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.identity import Hasher
-from coord.workers.flows.loop_syntax import carried_variables, loops_around
+from coord.workers.flows.loop_syntax import carried_variables, lines_of, loops_around, read_after
 from coord.workers.flows.ordered_sets import in_stable_order
+from coord.workers.flows.repeat import OuterValues
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Effects
-from coord.workers.flows.replay.loops import Loops, OpenLoop
+from coord.workers.flows.replay.loops import OWN_CLASSES, Loops, OpenLoop
 from coord.workers.flows.source import calling_frame, line_text
 
 T = TypeVar("T")
-_OWN_CLASSES: Any = T  # a TypeVar keeps the classes of any value
 
 
 class _Rounds(Generic[T]):
@@ -39,7 +41,7 @@ class _Rounds(Generic[T]):
         self._strand = strand
         self._drive = drive
         self._items: Iterable[Any] = range(2**63) if items is None else items
-        self._kind = kind or _OWN_CLASSES
+        self._kind = kind or OWN_CLASSES
         self._is_used = False
 
     def _begin(self) -> Effects[tuple[OpenLoop, Iterator[T]]]:
@@ -48,6 +50,9 @@ class _Rounds(Generic[T]):
             raise misuse("a flow.loop serves one `for`; call it again for another")
         self._is_used = True
         self._refuse_carried_variables()
+        self._outer = self._watch_variables()
+        with suppress(Unkeepable):  # which matters only if there is a second round
+            self.state = self._loops.copy(self.state, OWN_CLASSES, "flow.loop")[0]
         loop = yield from self._loops.begin(self._strand(), self.state, self._kind, "loop")
         self.state, items = loop.position, self._items
         if isinstance(items, range):
@@ -62,7 +67,30 @@ class _Rounds(Generic[T]):
         return loop, _hashed(loop, left)
 
     def _save(self, loop: OpenLoop) -> Effects[None]:
+        if name := self._outer.changed():
+            self._loops.confirm_loss(loop, name)
         self.state = yield from self._loops.save(self._strand(), self.state, loop)
+
+    def _watch_variables(self) -> OuterValues:
+        """Watch the first state, those of other loops, and the objects that are read afterwards."""
+        frame = calling_frame()
+        code, around = frame.f_code, loops_around(frame.f_code, frame.f_lineno)
+        later = read_after(code, lines_of(around[-1]).stop) if around else set()
+        watched = {
+            name: value
+            for name, value in frame.f_locals.items()
+            if name not in code.co_freevars and type(value) not in SCALARS and value is not self
+            if name in later or value is self.state or isinstance(value, _Rounds)
+        }
+
+        def read() -> dict[str, object]:
+            now = calling_frame().f_locals
+            same = ((name, each) for name, each in watched.items() if now.get(name) is each)
+            return dict(
+                (f"{n}.state", e.state) if isinstance(e, _Rounds) else (n, e) for n, e in same
+            )
+
+        return OuterValues(read)
 
     @staticmethod
     def _refuse_carried_variables() -> None:
@@ -73,8 +101,8 @@ class _Rounds(Generic[T]):
                 if name in code.co_varnames + code.co_cellvars:
                     raise misuse(
                         f"a replay skips the finished rounds of flow.loop, and would lose what "
-                        f"{line_text(code.co_filename, number)} leaves in `{name}`. Write "
-                        f"`loop = flow.loop(items, state={name})`, and change `loop.state`"
+                        f"{line_text(code.co_filename, number)} leaves in `{name}`. Use "
+                        "flow.repeat, or keep it in `loop.state` and change it only by that name"
                     )
 
 

@@ -23,13 +23,18 @@ def has_loop_between(code: CodeType, first_line: int, last_line: int) -> bool:
 @functools.lru_cache(maxsize=256)
 def sources_of_call(code: CodeType, line: int) -> list[ast.AST]:
     """Return the calls in a line, and what the function has assigned to the variables in them."""
-    tree = _parse("".join(linecache.getlines(code.co_filename)))
+    tree = tree_of(code)
     nodes = [e for e in ast.walk(tree) if code.co_firstlineno <= getattr(e, "lineno", 0) <= line]
     calls = [e for e in nodes if isinstance(e, ast.Call) and line <= (e.end_lineno or 0)]
     used = {name.id for each in calls for name in _names(each)}
     assignments = sorted((e for e in nodes if isinstance(e, ast.Assign)), key=lambda e: e.lineno)
     last = {name.id: each.value for each in assignments for name in _assigned(each)}
     return [*calls, *(last[name] for name in sorted(used & last.keys()))]
+
+
+def tree_of(code: CodeType) -> ast.Module:
+    """Return the module that defines a function."""
+    return _parse("".join(linecache.getlines(code.co_filename)))
 
 
 def lines_of(loop: LoopNode) -> range:
@@ -45,7 +50,7 @@ def carried_variables(code: CodeType, loop: LoopNode) -> dict[str, int]:
     for name in sorted(_names(loop), key=lambda name: (name.lineno, name.col_offset)):
         first_uses.setdefault(name.id, name)
     header = {name.id for name in _names(getattr(loop, "target", loop))}
-    always, later = _always_assigned(loop.body), _read_after(code, lines_of(loop).stop)
+    always, later = _always_assigned(loop.body), read_after(code, lines_of(loop).stop)
     for name in _assigned_without_exit(loop.body):
         is_read_first = isinstance(first_uses.get(name.id, name).ctx, ast.Load)
         if name.id not in header and (is_read_first or name.id in later - always):
@@ -89,11 +94,15 @@ def _always_assigned(block: list[ast.stmt]) -> set[str]:
     return found
 
 
-def _read_after(code: CodeType, line: int) -> set[str]:
+@functools.lru_cache(maxsize=256)
+def read_after(code: CodeType, line: int) -> set[str]:
     """Return the variables that a function reads from a line on, before it assigns them."""
     lines = range(line, max(number or 0 for _, _, number in code.co_lines()) + 1)
-    tree = _parse("".join(linecache.getlines(code.co_filename)))
-    names = [each for each in ast.walk(tree) if isinstance(each, ast.Name) and each.lineno in lines]
+    names = [
+        each
+        for each in ast.walk(tree_of(code))
+        if isinstance(each, ast.Name) and each.lineno in lines
+    ]
     names.sort(key=lambda name: (name.lineno, isinstance(name.ctx, ast.Load)), reverse=True)
     first_uses = {name.id: name.ctx for name in names}
     return {name for name, use in first_uses.items() if isinstance(use, ast.Load)}
@@ -104,22 +113,30 @@ def _accumulators(loop: LoopNode) -> dict[str, int]:
     nodes, found, updated = list(ast.walk(loop)), dict[str, int](), set[ast.AST]()
     for node in nodes:
         match node:
-            case ast.AugAssign(ast.Name() as name) | ast.Subscript(
-                ast.Name() as name, _, ast.Store()
-            ):
-                pass
-            case ast.Call(ast.Attribute(ast.Name() as name, method)) if method in _MUTATORS:
-                pass
-            case ast.Assign([ast.Name() as name], value) if _mentions(value, name.id):
-                pass
+            case ast.AugAssign(target) | ast.Call(ast.Attribute(target, "append" | "extend")):
+                name = _owner(target)
+            case ast.Subscript(ast.Name() as target, _, ast.Store()):
+                name = target
+            case ast.Call(ast.Attribute(ast.Name() as target, method)) if method in _MUTATORS:
+                name = target
+            case ast.Assign([ast.Name() as target], value) if _mentions(value, target.id):
+                name = target
             case _:
-                continue
-        found.setdefault(name.id, name.lineno)
-        updated.add(name)
+                name = None
+        if name is not None:
+            found.setdefault(name.id, name.lineno)
+            updated.add(name)
     for node in nodes:
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store) and node not in updated:
             found.pop(node.id, None)
     return found
+
+
+def _owner(target: ast.expr) -> ast.Name | None:
+    """Return the variable that holds `x` or `x.a.b`; None for the state of a loop."""
+    while isinstance(target, ast.Attribute) and target.attr != "state":
+        target = target.value
+    return target if isinstance(target, ast.Name) else None
 
 
 def _mentions(expression: ast.AST, name: str) -> bool:

@@ -1,7 +1,7 @@
 """FlowStore: reading and mending the journals of durable functions, from outside."""
 
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -21,6 +21,7 @@ from coord.workers.errors import UnknownJob
 from coord.workers.flows.errors import NotMendable, misuse
 from coord.workers.flows.history import HistoryEntry, entry_of
 from coord.workers.flows.records import (
+    NOTHING,
     POSITIONS,
     RECORDS_MAX,
     SUSPENDED,
@@ -33,6 +34,7 @@ from coord.workers.flows.records import (
     short_name,
 )
 from coord.workers.flows.redo import reopen, rewind_state
+from coord.workers.flows.search import FoundFlow, search
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.flows.suspensions import SuspendedGroup, suspended_groups, suspended_jobs
 from coord.workers.flows.values import Values
@@ -65,6 +67,7 @@ FORGOTTEN_AT_ONCE = 450  # records per transaction, each of which may rewind a s
 PAGE_KEYS = 5_000
 RECORDS_PAGES = RECORDS_MAX // FORGOTTEN_AT_ONCE + 1
 NAMES_TOLD = 20
+Choice = Literal["same", "new", "again", "drop"]
 _ANSWERABLE = (Kind.STEP, Kind.UNDO, Kind.SIGNAL, Kind.SLEEP)
 
 
@@ -217,7 +220,7 @@ class FlowStore:
         reply = await self._client.txn([ops.missing(keys.history)], [read])
         kvs = [kv for each in range_replies(reply) for kv in each.kvs]
         records = filter(None, (decode_record(kv.value) for kv in kvs))
-        saved = (record for record in records if record.attempts)  # not in their first round
+        saved = (record for record in records if record.attempts or record.value != NOTHING)
         last = max(saved, key=lambda record: record.order, default=None)
         try:
             return last and self._values.decode(
@@ -331,9 +334,7 @@ class FlowStore:
         raise Contended
 
     @recorded("job", is_rare=True)
-    async def resolve(
-        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ""
-    ) -> None:
+    async def resolve(self, job_id: JobId | str, choice: Choice, *, by: str = "") -> None:
         """Decide about the call at which a job is suspended, and let the job continue.
 
         Args:
@@ -350,9 +351,7 @@ class FlowStore:
         await self._resolve(job_id, choice, by)
 
     @recorded("job", is_rare=True)
-    async def resolve_all(
-        self, job_id: JobId | str, choice: Literal["same", "new", "again", "drop"], *, by: str = ""
-    ) -> int:
+    async def resolve_all(self, job_id: JobId | str, choice: Choice, *, by: str = "") -> int:
         """Decide like `resolve`, also for all jobs of the function that have the same cause.
 
         Returns:
@@ -363,14 +362,19 @@ class FlowStore:
                 not decided.
             UnknownJob: the job is unknown, or no longer known.
         """
-        site, first = self._jobs.site, JobId.parse(job_id)
-        like = await self._resolve(first, choice, by)
+        like = await self._resolve(job_id, choice, by)
         assert like is not None
-        count, running = 1, list[JobId]()
+        return await self._resolve_others(JobId.parse(job_id), like, choice, by, {})
+
+    async def _resolve_others(
+        self, first: JobId, like: Record, choice: str, by: str, foreseen: Mapping[JobId, Record]
+    ) -> int:
+        """Decide the jobs that are suspended like another, or will be; return the number of all."""
+        count, running, left = 1, list[JobId](), dict(foreseen)
 
         async def decide(job: JobId) -> bool:
             try:
-                return await self._resolve(job, choice, by, like) is not None
+                return await self._resolve(job, choice, by, like, left.pop(job, None)) is not None
             except NotMendable:
                 running.append(job)
             except UnknownJob:
@@ -378,9 +382,10 @@ class FlowStore:
             return False
 
         for queue in await self._jobs.queues():
-            async for page in suspended_jobs(site, queue):
-                alike = [job for job, each in page.items() if job != first and _is_like(each, like)]
+            async for page in suspended_jobs(self._jobs.site, queue):
+                alike = [job for job, each in page.items() if job != first and is_like(each, like)]
                 count += sum(await with_each(alike, decide))
+        count += sum(await with_each(list(left), decide))
         if running:
             raise NotMendable(
                 f"{count} jobs continue, but {len(running)} were running; repeat this for "
@@ -388,23 +393,61 @@ class FlowStore:
             )
         return count
 
+    async def find(
+        self,
+        name: str = "",
+        *,
+        waits_for: str = "",
+        state: Mapping[str, object] | None = None,
+        queue: str = "",
+        limit: int = 100,
+    ) -> list[FoundFlow]:
+        """Return the functions that have begun and not finished, and meet all given conditions.
+
+        They come queue by queue, by priority and then oldest first. This reads all such jobs.
+
+        Args:
+            name: the name of the job function.
+            waits_for: the name of a signal that it waits for now.
+            state: values that it has published with `flow.set_state`, by their names.
+            queue: its queue.
+            limit: the most that are returned.
+
+        Raises:
+            Misuse: a name, a value or the limit is invalid.
+            Undecodable: a state is encrypted, and the key is missing.
+        """
+        queues = [queue] if queue else await self._jobs.queues()
+        return await search(
+            self._jobs.site, self._codecs, queues, name, waits_for, state or {}, limit
+        )
+
     async def suspended(self, queue: str = "") -> list[SuspendedGroup]:
         """Return the suspended jobs of a queue or of all by cause, the largest group first."""
         queues = [queue] if queue else await self._jobs.queues()
         return await suspended_groups(self._jobs.site, queues)
 
     async def _resolve(
-        self, job_id: JobId | str, choice: str, by: str, like: Record | None = None
+        self,
+        job_id: JobId | str,
+        choice: str,
+        by: str,
+        like: Record | None = None,
+        foreseen: Record | None = None,
     ) -> Record | None:
-        """Return the suspension that was decided; None if it is no longer `like` another."""
+        """Return the suspension that was decided; None if it is no longer `like` another.
+
+        With the suspension that a check has `foreseen`, a job that is not suspended stays as it is.
+        """
         for _ in range(TRIES_MAX):
             view, site = await self._mendable(job_id), self._jobs.site
-            suspension = view.suspension
-            if like and not (suspension and _is_like(suspension, like)):
+            suspension = foreseen or view.suspension
+            if like and not (suspension and is_like(suspension, like)):
                 return None
             name = suspension and decode_value(suspension.value)
             if suspension is None or not name:
-                raise NotMendable(f"job {job_id} is not suspended at an ambiguous call")
+                hint = "" if suspension else "; for a cause that a check has found, give its -A"
+                raise NotMendable(f"job {job_id} is not suspended at an ambiguous call{hint}")
             if choice not in suspension.hint.decode().split():
                 raise NotMendable(f"{choice!r} does not resolve job {job_id}: {suspension.note}")
             record = Record(
@@ -412,7 +455,7 @@ class FlowStore:
                 line=suspension.line, by=author(site, by), note=choice, format=JOURNAL_FORMAT,
             )  # fmt: skip
             put = ops.put(self._records(view) + name.encode(), encode_record(record))
-            if await self._change(view, [put], f"resolve {choice}", by):
+            if await self._change(view, [put], f"resolve {choice}" if view.suspension else "", by):
                 return suspension
         raise Contended
 
@@ -452,9 +495,10 @@ async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, 
     return {}
 
 
-def _is_like(one: Record, other: Record) -> bool:
+def is_like(one: Record, other: Record) -> bool:
+    """Tell whether two suspensions have the same cause, so that one decision fits both."""
     return (one.function, one.cause, one.hint) == (other.function, other.cause, other.hint)
 
 
 def _next_order(view: FlowView) -> int:
-    return 1 + max(record.order for record in view.records.values())
+    return 1 + max((record.order for record in view.records.values()), default=0)

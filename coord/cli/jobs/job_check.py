@@ -1,4 +1,4 @@
-"""`coord job check`: what a release would do with the durable jobs that have started."""
+"""`coord job check`: what a release would do with the durable jobs that have not finished."""
 
 import logging
 import os
@@ -16,6 +16,7 @@ from coord.cli.jobs.application import named_app
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
 LINES_APART_S = 5.0
@@ -23,12 +24,16 @@ SAMPLES = 3
 
 
 class Group(msgspec.Struct):
-    """The jobs of one function with the same forecast; `note` is that of the first sample."""
+    """The jobs of one function with the same forecast; `note` is that of the first sample.
+
+    With `are_dead`, the forecast is for their retry.
+    """
 
     outcome: str
     function: str
     cause: str
     note: str
+    are_dead: bool = False
     count: int = 0
     samples: list[str] = []
 
@@ -42,14 +47,16 @@ class Group(msgspec.Struct):
 async def check(
     store: JobStore, form: Format, queue: str | None, name: str | None, ids: bool
 ) -> None:
-    """Replay the waiting durable jobs against the code in -A, before you deploy it.
+    """Replay the unfinished durable jobs against the code in -A, before you deploy it.
 
     It checks QUEUE or all queues. No step runs, and nothing is written. The bodies do run, so give
     the command the settings of the new workers.
 
     A job continues, is suspended, fails with an exception, or is stranded because the code has no
     function that would take it. If it depends on the result of an added call, the check goes on
-    with None for that. The exit code is 0 if all jobs continue, else 1.
+    with None for that. A stored signal that no wait can read counts as a suspension. Dead jobs are
+    checked as if they were retried. The exit code is 0 if all jobs continue, else 1; a dead job
+    that fails again does not count.
 
     \b
     Example:
@@ -64,15 +71,17 @@ async def check(
     def is_wanted(found: JobStatus) -> bool:
         return queue in (None, found.id.queue) and name in (None, found.name)
 
-    groups: dict[tuple[str, str, str], Group] = {}
+    groups: dict[tuple[str, str, str, bool], Group] = {}
     counts, out = Counter(continues=0), sys.stdout
-    with _progress() as show, _silenced():
+    with _progress() as show, silenced():
         async for found, forecast in check_jobs(store.site, loaded.app.find, is_wanted):
-            counts[forecast.outcome] += 1
+            is_dead = found.state is State.DEAD
+            outcome = "dead" if is_dead and forecast.outcome == "fails" else forecast.outcome
+            counts[outcome] += 1
             show(_summary(counts))
-            if forecast.outcome != "continues":
-                key = forecast.outcome, found.name, forecast.cause
-                group = groups.setdefault(key, Group(*key, forecast.note))
+            if outcome not in ("continues", "dead"):
+                key = outcome, found.name, forecast.cause
+                group = groups.setdefault((*key, is_dead), Group(*key, forecast.note, is_dead))
                 group.count += 1
                 group.samples += [str(found.id)] if group.count <= SAMPLES else []
                 if ids:
@@ -94,19 +103,25 @@ def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
         )
         return
     if form is Format.TABLE:
-        rows = ((e.outcome, e.count, e.function, e.cause, e.samples[0]) for e in groups)
+        rows = ((_outcome(e), e.count, e.function, e.cause, e.samples[0]) for e in groups)
         print_table(("outcome", "jobs", "function", "cause", "sample"), rows)
     else:
         for each in groups:
-            click.echo(f"{each.count} {each.outcome}, of {each.function}: {each.cause}")
+            click.echo(f"{each.count} {_outcome(each)}, of {each.function}: {each.cause}")
             click.echo(f"  such as {', '.join(each.samples)}")
             if advice := each.note.removeprefix(each.cause).lstrip(":. "):
                 click.echo(f"  {advice}")
+    if any("coord job resolve" in each.note for each in groups):
+        click.echo("to decide before they are suspended, give `coord job resolve` the same -A")
     click.echo(_summary(counts))
 
 
+def _outcome(group: Group) -> str:
+    return f"{group.outcome} if retried" if group.are_dead else group.outcome
+
+
 @contextmanager
-def _silenced() -> Iterator[None]:
+def silenced() -> Iterator[None]:
     """Drop what bodies print and log, which they have said before."""
     before = logging.root.manager.disable
     logging.disable()

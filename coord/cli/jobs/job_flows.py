@@ -1,18 +1,19 @@
 """`coord job signal`, `wake`, `redo`, `answer` and `resolve`: letting durable functions go on."""
 
 from collections.abc import Sequence
-from typing import Literal
+from typing import get_args
 
 import click
 import msgspec
 
-from coord.cli.jobs.application import named_codecs
+from coord.cli.jobs.application import named_app, named_codecs
 from coord.cli.jobs.confirmation import YES, confirm
+from coord.cli.jobs.job_check import silenced
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.app.rounding import rounding_warning
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
-from coord.workers.flows.store import FlowStore
+from coord.workers.flows.store import Choice, FlowStore
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
@@ -176,7 +177,7 @@ async def answer(
 
 @click.command(name="resolve")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
-@click.argument("choice", type=click.Choice(["same", "new", "again", "drop"]))
+@click.argument("choice", type=click.Choice(get_args(Choice)))
 @click.option(
     "--all", "alike", is_flag=True, help="Decide all jobs that are suspended for the same cause."
 )
@@ -187,25 +188,38 @@ async def resolve(
     store: JobStore,
     form: Format,
     job_id: JobId,
-    choice: Literal["same", "new", "again", "drop"],
+    choice: Choice,
     by: str,
     alike: bool,
 ) -> None:
-    """Continue a durable function that is suspended because its code has left its journal.
+    """Decide about a durable function that is suspended; `show` tells why, and what it accepts.
 
-    `show` names the call and the record. With `same`, the call gets the recorded result. With
-    `new`, the job follows the code: the call runs, or the records that it has missed are passed
-    over. `coord errors` lists the causes, each with the ID of a sample.
+    If its code has left its journal, `same` gives the call the recorded result. With `new`, the job
+    follows the code: the call runs, or the records that it has missed are passed over. `again`
+    begins a step again that may have had its effect. `drop` drops a signal that cannot be read.
+
+    With -A, it also decides ahead for the causes that `coord job check` finds with that code.
+    `coord errors` lists the present causes, each with the ID of a sample.
 
     \b
     Example:
         coord job resolve orders:5000000000000012a0000 same
-        coord job resolve orders:5000000000000012a0000 new --all
+        coord job resolve orders:5000000000000012a0000 new --all -A shop.jobs
     """
+    flows, count = flows_of(store), 1
+    if (loaded := named_app()) is not None:
+        from coord.workers.flows.check import resolve_checked  # it imports the whole replay
+
+        with silenced():
+            count = await resolve_checked(
+                flows, store.site, loaded.app.find, job_id, choice, by=by, alike=alike
+            )
+    elif alike:
+        count = await flows.resolve_all(job_id, choice, by=by)
+    else:
+        await flows.resolve(job_id, choice, by=by)
     if alike:
-        count = await flows_of(store).resolve_all(job_id, choice, by=by)
         text = f"and {count - 1} more with its cause continue"
         _print(form, job_id, text, choice=choice, count=count)
     else:
-        await flows_of(store).resolve(job_id, choice, by=by)
         _print(form, job_id, "continues", choice=choice)

@@ -1,12 +1,16 @@
 """`coord job list`: the jobs that are under way, and the newest of those that have ended."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
 
 import click
 
+from coord.cli.jobs.application import named_codecs
+from coord.cli.jobs.job_flows import typed_value
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.flows.search import first_matching
 from coord.workers.flows.store import suspended_lines
 from coord.workers.flows.suspensions import suspended_jobs
 from coord.workers.jobs.durable import mark_of
@@ -49,6 +53,14 @@ _ENDED = ((State.DEAD,), (State.CANCELLED, State.EXPIRED, State.DONE))
     help="Only durable jobs that this version of their function has started.",
 )
 @click.option("--suspended", is_flag=True, help="Only durable jobs that wait for a fix.")
+@click.option("--waits-for", metavar="SIGNAL", help="Only durable jobs that wait for this signal.")
+@click.option(
+    "--published",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Only unfinished durable jobs that have set this state; VALUE is JSON, or else text. "
+    "May be repeated.",
+)
 @click.option(
     "--limit",
     type=click.IntRange(1),
@@ -69,6 +81,8 @@ async def list_(
     tag: str | None,
     version: int | None,
     suspended: bool,
+    waits_for: str | None,
+    published: Sequence[str],
     limit: int,
     ids: bool,
     watch: bool,
@@ -82,8 +96,10 @@ async def list_(
         coord job list
         coord job list mail --state running --watch
         coord job list mail --state dead -w json
+        coord job list --waits-for approval --published team=legal
     """
     wanted = [state for state in _ORDER if not states or state in map(State, states)]
+    find = _finder(suspended, waits_for or "", published)
 
     def is_wanted(found: JobStatus) -> bool:
         job = found.job
@@ -93,8 +109,7 @@ async def list_(
 
     async def show_all() -> None:
         queues = [queue] if queue else await store.queues()
-        find = _first_suspended if suspended else first_jobs
-        waiting = [state for state in wanted if suspended or state not in ENDED]
+        waiting = [state for state in wanted if find is not first_jobs or state not in ENDED]
         jobs: list[JobStatus] = []
         for each in queues:  # one more than is shown tells whether the list is cut
             if len(jobs) <= limit:
@@ -118,6 +133,20 @@ async def list_(
 def _place_in_list(job: JobStatus) -> tuple[int, str]:
     """Keep the order of unfinished jobs, and put the newest at the end."""
     return (_ORDER.index(job.state), job.id.item[1:]) if job.state in ENDED else (0, "")
+
+
+def _finder(
+    suspended: bool, waits_for: str, published: Sequence[str]
+) -> Callable[..., Awaitable[list[JobStatus]]]:
+    """Return the function that lists a queue for these options; see `first_jobs`."""
+    if not (waits_for or published):
+        return _first_suspended if suspended else first_jobs
+    if suspended:
+        raise click.UsageError("--suspended goes with neither --waits-for nor --published")
+    if not all("=" in each for each in published):
+        raise click.UsageError("--published takes NAME=VALUE")
+    state = {name: typed_value(text) for name, _, text in (e.partition("=") for e in published)}
+    return partial(first_matching, waits_for=waits_for, state=state, codecs=named_codecs())
 
 
 async def _first_suspended(

@@ -6,11 +6,12 @@ from typing import NamedTuple
 from attrs import evolve
 
 from coord.simulation.edits.model import Model
-from coord.simulation.edits.programs import HARMLESS, Case, copy_of, walk
+from coord.simulation.edits.programs import HARMLESS, MISTAKES, Case, copy_of, walk
 from coord.simulation.edits.worker import MemoryWorker
 
 OUTCOMES = ("right", "suspended", "wrong")
 RUNS_MAX = 500
+_FAULTS = ("NameError", *MISTAKES, "signal class")
 
 
 class Verdict(NamedTuple):
@@ -38,8 +39,10 @@ def play(case: Case) -> Verdict:
         if state == "suspended" and (release is old or case.edit in HARMLESS):
             reason = reason or f"needlessly suspended: {worker.fault}"
         # No check sees a mistake in code that the job has yet to come to.
-        is_unseen = worker.has_begun and worker.fault.startswith("NameError")
-        if (forecast.outcome == "suspended") != (state == "suspended" and not is_unseen):
+        is_unseen = worker.has_begun and case.edit in _FAULTS
+        is_foreseen = forecast.cause.startswith("the signal") and case.edit == "signal class"
+        is_predicted = forecast.outcome == "suspended"
+        if is_predicted != (state == "suspended" and not is_unseen) and not is_foreseen:
             reason = reason or f"{state} {worker.fault}, but the check says {forecast}"
         if reason:
             return Verdict("wrong", f"run {run}, hour {worker.hour}: {reason}")
@@ -56,6 +59,8 @@ def play(case: Case) -> Verdict:
 def _difference(worker: MemoryWorker, model: Model, state: str, expected: str) -> str:
     if worker.effects != model.effects:
         return f"steps {worker.effects}, expected {model.effects}"
+    if worker.signals != sorted(model.signals):
+        return f"signals {worker.signals} are left, expected {sorted(model.signals)}"
     for key, result in worker.results.items() if state != "suspended" else ():
         if result != (right := model.results.get(key, "no return")):
             return f"call {key} returned {result}, expected {right}"

@@ -6,7 +6,16 @@ and nothing ends, unless it is marked.
 
 from collections import Counter
 
-from coord.simulation.edits.programs import DRAWS, LOOPS, WAITS, WORK, Case, Release, Statement
+from coord.simulation.edits.programs import (
+    DRAWS,
+    LOOPS,
+    MISTAKES,
+    WAITS,
+    WORK,
+    Case,
+    Release,
+    Statement,
+)
 
 Key = tuple[int, str]  # a site, and the items or rounds of the loops around it
 Meaning = tuple[object, ...]  # a call, whatever release makes it
@@ -23,7 +32,7 @@ class Model:
     def __init__(self, case: Case) -> None:
         self.effects: list[str] = []
         self.results: dict[Key, object] = {}
-        self._signals = dict(case.signals)
+        self.signals = dict(case.signals)
         self._cancel_hour = case.cancel_hour
         self._crashes = case.crashes
         self._is_async = case.is_async
@@ -112,6 +121,8 @@ class Model:
                 self._begun = {each: None for each in self._begun if each[0] != self._round}
 
     def _call(self, call: Statement, meaning: Meaning, items: str) -> object:
+        if call.mark in MISTAKES:
+            raise _Stop("suspended")
         if call.kind == "idempotent":
             return self._charge(call, meaning, items)
         if call.kind == "child":
@@ -123,9 +134,11 @@ class Model:
             return OWN_VALUE if call.kind in DRAWS else effect
         due = self._deadlines.setdefault(meaning, self._hour + call.number)
         names = {"sleep": "", "first": "xy"}.get(call.kind, call.name)
-        for hour, name in sorted(self._signals.items()):
+        for hour, name in sorted(self.signals.items()):
             if name in names and hour <= min(due, self._hour):
-                del self._signals[hour]
+                if call.mark == "signal class":
+                    raise _Stop("suspended")
+                del self.signals[hour]
                 return hour
         if self._hour < due:
             raise _Stop("waiting")

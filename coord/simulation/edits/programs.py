@@ -8,9 +8,13 @@ from attrs import Factory, define, evolve, frozen
 SPELLINGS = ("module", "keywords", "defaults", "wrapped", "locals")
 HARMLESS = ("none", *SPELLINGS, "longer wait", "marked add", "marked remove")
 UNCHANGED_CODE = ("setting", "data", "set order")
+MISTAKES = {
+    "step typo": "misspelled", "step None": "None.id", "step key": "{}['id']",
+    "step decimal": "Decimal('')",  # which suspends only a function with `undo_for`
+}  # fmt: skip
 EDITS = (
     *HARMLESS, *UNCHANGED_CODE, "add", "remove", "move", "rename", "arguments", "NameError",
-    "swap waits", "move+args", "new key", "return",
+    "swap waits", "move+args", "new key", "return", *MISTAKES, "signal class",
 )  # fmt: skip
 FUNCTIONS = ("Cars.book", "Hotels.book", "Bank.charge", "Mail.send")
 STEPS = ("step", "inner", "failing", "idempotent")  # the last passes `flow.key` on, and may crash
@@ -25,7 +29,8 @@ class Statement:
     """One statement. `site` identifies it across edits, and the replay never sees it.
 
     `name` is a function or a signal, and `number` an argument or a time in hours. The body of an
-    "if" runs while the setting equals its number. `mark` is "added" or "removed".
+    "if" runs while the setting equals its number. `mark` is "added" or "removed", one of
+    MISTAKES for a step that has it, or "signal class" for a wait that can read no signal.
     """
 
     site: int
@@ -65,6 +70,11 @@ class Case:
     crashes: tuple[int, ...] = ()
 
     @property
+    def names_errors(self) -> bool:
+        """Whether its function has `undo_for`."""
+        return self.edit == "step decimal" or len(self.old) % 2 == 0
+
+    @property
     def releases(self) -> tuple[Release, Release]:
         """The old one and the new one."""
         reads_data, spelling = self.edit in UNCHANGED_CODE, self.edit * (self.edit in SPELLINGS)
@@ -99,6 +109,8 @@ def draw_case(seed: int) -> Case:
             break
     end = [Statement(0, "fail")] if random.random() < 0.3 else []
     signals = {random.randint(1, 40): random.choice("xy") for _ in range(random.randint(0, 5))}
+    if edit == "signal class":  # so that most waits get one
+        signals |= {hour: "xy"[hour % 2] for hour in range(2, 30, 3)}
     cancel_hour = random.randint(2, 25) if random.random() < 0.25 else None
     is_async, deploy_run = random.random() < 0.5, random.randint(1, waits)
     crashes = tuple(number for number in range(1, 4) if random.random() < 0.5)
@@ -166,6 +178,10 @@ class _Generator:
         match edit:
             case "marked remove" if chosen.kind not in (*LOOPS, *DRAWS):
                 chosen.mark = "removed"
+            case _ if edit in MISTAKES and chosen.kind in (*STEPS, *DRAWS, "gather"):
+                chosen.mark = edit
+            case "signal class" if chosen.kind in WAITS and chosen.kind != "sleep":
+                chosen.mark = edit
             case "longer wait" if chosen.kind in WAITS:
                 chosen.number += 100
             case "new key" if chosen.kind in STEPS:

@@ -4,25 +4,38 @@ from collections.abc import Iterable, Iterator
 
 from attrs import frozen
 
-from coord.simulation.edits.programs import FUNCTIONS, LOOPS, WORK, Release, Statement, walk
+from coord.simulation.edits.programs import (
+    FUNCTIONS,
+    LOOPS,
+    MISTAKES,
+    WORK,
+    Release,
+    Statement,
+    walk,
+)
 
 _HEAD = """import asyncio
+from dataclasses import dataclass
 from datetime import timedelta
+from decimal import Decimal
 from coord.workers.app.context import NoRetry
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
-class Declined(NoRetry):
+class SimulatedRefusal(NoRetry):
     pass
+@dataclass
+class Approval:
+    reviewer: str
 def child(flow, *args):
     ids = flow.enqueue_recorded([NewJob("default", Job("child", {"args": args}))])
     return list(flow.endings_recorded(ids, None))[0][0][1].cause
 async def child_async(flow, *args):
     ids = await flow.enqueue_recorded_async([NewJob("default", Job("child", {"args": args}))])
     return [each async for each in flow.endings_recorded_async(ids, None)][0][0][1].cause
-async def within(flow, name, hours):
+async def within(flow, hours, *signal):
     try:
         async with asyncio.timeout(hours * 3600):
-            return await flow.wait(name)
+            return await flow.wait(*signal)
     except TimeoutError:
         return None
 def keep(name, number, items, value):
@@ -37,7 +50,7 @@ _STEP = """class {owner}:
     {prefix}def {method}(number, items, flow=None, fails=False{more}):
         result = perform("{owner}.{method}", number, items, flow)
         if fails:
-            raise Declined(result)
+            raise SimulatedRefusal(result)
         return result"""
 _DEF = {
     "step": "{wait}{steps}.step({call})",
@@ -51,22 +64,26 @@ _DEF = {
     "undo": "flow.undo({call})",
     "gather": "[flow.step({call} + '<'), flow.step({call} + '>')]",
     "sleep": "{wait}flow.sleep(hours={number})",
-    "wait": "{wait}flow.wait({name!r}, hours={number}, default=None)",
-    "timeout": "flow.wait({name!r}, timeout=timedelta(hours={number}), default=None)",
-    "first": "({wait}flow.first(x=flow.on_signal('x'), y=flow.on_signal('y'), "
+    "wait": "{wait}flow.wait({name!r}{kind}, hours={number}, default=None)",
+    "timeout": "flow.wait({name!r}{kind}, timeout=timedelta(hours={number}), default=None)",
+    "first": "({wait}flow.first(x=flow.on_signal('x'{kind}), y=flow.on_signal('y'{kind}), "
     "late=timedelta(hours={number}))).value",
     "typo": "misspelled",
 }
 _ASYNC_DEF = _DEF | {
     "child": "await child_async(flow, {number}, {items})",
     "gather": "await asyncio.gather(flow.step({call} + '<'), flow.step({call} + '>'))",
-    "timeout": "await within(flow, {name!r}, {number})",
+    "timeout": "await within(flow, {number}, {name!r}{kind})",
 }
 
 
 def module_source(release: Release, is_async: bool) -> str:
     """Return the steps of a program, and its function `main`. It reads SETTING and DATA."""
     lines, used = [_HEAD], {each.name for _, each in walk(release.program)}
+    lines.append("def perform(name, number, items, flow=None):")
+    for each in (each for _, each in walk(release.program) if each.mark in MISTAKES):
+        lines.append(f"    if (name, number) == {each.name, each.number}: {MISTAKES[each.mark]}")
+    lines.append("    return service(name, number, items, flow)")
     more = ", currency='EUR'" * (release.spelling == "defaults")
     for original in FUNCTIONS:
         name = f"{original}_v2" if f"{original}_v2" in used else original
@@ -155,10 +172,11 @@ class _Writer:
             wait=wait, call=f"{each.name}, {arguments}", name=each.name, number=number, items=items,
             steps=f"flow.options(key={each.key!r})" if each.key else "flow", site=each.site,
             v=f"{local}v", keep="keep_async" if self._is_async else "keep",
+            kind=", Approval" * (each.mark == "signal class"),
         )  # fmt: skip
         call = call.replace("(", "(\n") if release.spelling == "wrapped" else call
         if each.kind == "failing":
             yield f"try: {call}"
-            yield f"except Declined as error: leave({key}, error.args[0])"
+            yield f"except SimulatedRefusal as error: leave({key}, error.args[0])"
         else:
             yield f"leave({key}, {call})"

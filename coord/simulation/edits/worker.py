@@ -28,11 +28,12 @@ from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Peek
 from coord.workers.flows.replay.run import Checked
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs.durable import SentSignal, marked
-from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.job import Backoff, Job, JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.states import State
 
 HOUR_MS = 3_600_000
 MODULE = "simulated_release"
+JOB = Job("main", attempts_max=2, backoff=Backoff(base_ms=0))
 
 
 class MemoryWorker:
@@ -43,7 +44,7 @@ class MemoryWorker:
     is_over = is_stopping = False
 
     def __init__(self, case: Case) -> None:
-        self.link, self.job, self.cancelled = self, Job(self.name), threading.Event()
+        self.link, self.job, self.cancelled = self, JOB, threading.Event()
         self.on_flow_message: Callable[[bytes], None] | None = None
         self.hour, self.fault = 1, ""
         self.effects: list[str] = []
@@ -64,7 +65,7 @@ class MemoryWorker:
         with tempfile.NamedTemporaryFile("w", suffix=".py", encoding="utf-8") as file:
             file.write(module_source(release, self._case.is_async))
             file.flush()
-            given = {"leave": self._leave, "perform": self._perform}
+            given = {"leave": self._leave, "service": self._perform}
             given |= {"SETTING": release.setting, "DATA": data_of(release)}  # type: ignore[dict-item]
             self._module = ModuleType(name)
             vars(self._module).update(runpy.run_path(file.name, given, name))
@@ -72,7 +73,8 @@ class MemoryWorker:
     def check(self) -> Forecast:
         """Return what the check of a release says about the job."""
         self._is_checking = True
-        dry = DryRun(JobId("default", "1"), self.job, self._journal, self._cancel)
+        sent = {key: _signal(hour) for key, hour in self._signals.items() if hour <= self.hour}
+        dry = DryRun(JobId("default", "1"), self.job, self._journal, self._cancel, sent)
         forecast = dry.forecast(self._conduct(dry)[1])
         self._is_checking = False
         return forecast
@@ -97,7 +99,9 @@ class MemoryWorker:
     def _conduct(self, link: object) -> tuple[Flow | AsyncFlow, BaseException | None]:
         flow = (AsyncFlow if self._case.is_async else Flow)(cast("Running", link), self)
         name, body = self._module.__name__, partial(self._module.main, flow)
-        declared, sys.modules[name] = Declaration(None, 1, (), module=name), self._module
+        undo_for = (NoRetry,) if self._case.names_errors else None
+        declared = Declaration(None, 1, (), module=name, undo_for=undo_for)
+        sys.modules[name] = self._module
         try:
             if isinstance(flow, AsyncFlow):
                 _run_in_virtual_time(flow.conduct(declared, body))
@@ -108,6 +112,11 @@ class MemoryWorker:
         finally:
             del sys.modules[name]
         return flow, None
+
+    @property
+    def signals(self) -> list[int]:
+        """The hours of the signals that are not consumed."""
+        return sorted(self._signals.values())
 
     @property
     def _cancel(self) -> str | None:

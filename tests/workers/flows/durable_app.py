@@ -87,3 +87,19 @@ async def print_together(path: Path) -> None:
 async def crashing_together(flow: AsyncFlow, path: Path, order: int) -> None:
     flow.undo(note, path, f"refunded-{order}")
     await flow.options(max_attempts=1).step(print_together, path)
+
+
+def copy_pages(flow: Flow, path: Path) -> None:
+    """Crash after the first page, and hang after the second."""
+    for page in range(flow.position or 0, 3):
+        note(path, f"page{page}")
+        flow.checkpoint(page + 1)
+        if page == 0:
+            os._exit(9)
+        if page == 1:
+            threading.Event().wait()
+
+
+@app.job(backoff=AT_ONCE, attempts_max=2)
+def copying(flow: Flow, path: Path) -> None:
+    flow.options(hard_limit=1).step(copy_pages, flow, path)

@@ -13,7 +13,7 @@ from coord.workers.flows.records import SUSPENDED
 MODULE = "released_shop"
 PRELUDE = """\
 import asyncio, functools
-from coord.workers import AsyncFlow, Cancelled, Flow, NoRetry, StepFailed
+from coord.workers import AsyncFlow, Cancelled, Done, Flow, NoRetry, StepFailed
 def did(what): effects.append(what); return what
 def count(): return did(len(effects))
 def refuse(): raise NoRetry("sold out")

@@ -122,7 +122,7 @@ def test_a_loop_that_has_grown_does_not_repeat_what_came_after_it(releases: Rele
 
 
 def test_save_as_a_status_is_refused_before_it_repeats_a_step(releases: Releases) -> None:
-    body = "flow.saved('new'); flow.step(did, 'charged'); flow.save('paid'); flow.wait('go')"
+    body = "_ = flow.saved(0); flow.step(did, 'charged'); flow.save('paid'); flow.wait('go')"
     releases.deploy(body, max_attempts=1)
     releases.go()
     assert "did#1 at shop.py:8 would run again" in releases.suspension

@@ -83,3 +83,15 @@ async def test_a_crash_among_other_jobs_neither_repeats_nor_undoes_a_single_atte
     (group,) = await FlowStore(store.client, store.places).suspended()
     assert "is in doubt" in group.cause
     assert effects.read_text().split() == ["printed"]
+
+
+@in_loop
+async def test_the_checkpoint_of_a_step_outlasts_a_crash_and_its_hard_limit(
+    app: str, store: JobStore, tmp_path: Path
+) -> None:
+    effects = tmp_path / "effects"
+    job = Job("copying", {"path": str(effects)}, backoff=AT_ONCE, attempts_max=2)
+    job_id = await store.enqueue("default", job)
+    async with working(store.client, "tests.workers.flows.durable_app:app"):
+        assert (await store.wait(job_id)).state is State.DONE
+    assert effects.read_text().split() == ["page0", "page1", "page2"]

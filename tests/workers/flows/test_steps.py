@@ -269,7 +269,7 @@ def test_a_full_journal_ends_the_job_with_advice(
         while True:
             await do(flow.step(shop.note, 1))
 
-    assert "use flow.saved and flow.save" in shop.durable(endless).enqueue().wait().cause
+    assert "use flow.repeat" in shop.durable(endless).enqueue().wait().cause
     assert shop.effects == [1, 1, 1]
 
 

@@ -167,9 +167,10 @@ class Replay:
         attempt = 1 if run.journal.has_progressed else run.link.attempt
         is_last = attempt >= run.link.job.attempts_max and not isinstance(error, Snooze)
         is_hopeless = has_any(error, (NoRetry, *run.declared.no_retry_for))
-        if not (is_last or is_hopeless or self._is_recorded(error)):
-            return Exit.RETRY
-        return Exit.FAIL if suspending_in(error, run.declared) is None else suspend
+        is_final = is_last or is_hopeless or self._is_recorded(error)
+        if suspending_in(error, run.declared) is None:
+            return Exit.FAIL if is_final else Exit.RETRY
+        return suspend if is_final or SUSPENDED in run.journal.records else Exit.RETRY
 
     def _is_recorded(self, error: BaseException) -> bool:
         return all(map(self.run.records_of, leaves(error)))

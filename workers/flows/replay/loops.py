@@ -5,27 +5,29 @@ a loop belong to its current round, until it saves or another loop begins. A loo
 forgets all loops that have begun since it did, which is how they nest.
 """
 
-from types import FrameType
-from typing import Any
+from types import CodeType, FrameType
+from typing import Any, TypeVar
 
 import msgspec
 from attrs import define
 from msgspec.structs import replace
 
-from coord.workers.flows.errors import misuse
+from coord.workers.app.context import NoRetry
+from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.loop_syntax import has_loop_between, lines_of, loops_around
 from coord.workers.flows.messages import Change, Edit
-from coord.workers.flows.records import POSITIONS, Kind, Status
+from coord.workers.flows.records import POSITIONS, Kind, Status, short_name
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
 from coord.workers.flows.replay.run import Checked, Run
-from coord.workers.flows.source import callers, calling_frame, short_hash
+from coord.workers.flows.source import callers, calling_frame, is_result_dropped, short_hash
 from coord.workers.flows.steps import BadValue
 from coord.workers.jobs.durable import RECORDS
 
 OPENING_CALLS = 8
+OWN_CLASSES: Any = TypeVar("OWN_CLASSES")  # as a type, it keeps the classes of any value
 _UNTYPED = (type(None), bool, int, float, str, bytes, list, tuple, dict)
 
 
@@ -37,12 +39,14 @@ class Progress(msgspec.Struct, array_like=True):
         items: a hash of the items of the finished rounds, for `flow.loop`.
         opening: hashes of the first calls of the first round.
         following: a hash of the first call after the position was saved.
+        is_saved_early: whether that call has followed `save` within the same pass of its loop.
     """
 
     loops: int
     items: bytes = b""
     opening: list[bytes] = []
     following: bytes = b""
+    is_saved_early: bool = False
 
 
 @define(eq=False)
@@ -56,6 +60,7 @@ class OpenLoop:
         undos, spawns: how many there were before it.
         is_resumed: whether an earlier run has begun its current round.
         is_legacy: whether an earlier version has saved its position.
+        rest: the function that has last called `save`, and the lines of its loop after that.
     """
 
     number: int
@@ -69,6 +74,7 @@ class OpenLoop:
     round: int = 0
     is_resumed: bool = False
     is_legacy: bool = False
+    rest: tuple[CodeType, range] | None = None
 
     @property
     def prefix(self) -> str:
@@ -86,9 +92,10 @@ class Loops:
         self._open: list[OpenLoop] = []
         self._count = 0
         self._calls_in_round = 0
+        run.explain = self._refuse_early_save
 
     def begin(self, strand: Strand, start: object, kind: Any, word: str) -> Effects[OpenLoop]:
-        """Begin a loop at its last saved position, or at `start`; `word` is "saved" or "loop"."""
+        """Begin a loop at its last saved position, or at `start`; `word` names the call."""
         run, frame = self._run, calling_frame()
         if kind is None:
             kind = Any if isinstance(start, _UNTYPED) else type(start)
@@ -117,24 +124,40 @@ class Loops:
         self._enter_round(strand, loop)
         return loop
 
-    def check_items(self, loop: OpenLoop, items: bytes, former: bytes = b"") -> None:
+    def check_items(
+        self, loop: OpenLoop, items: bytes, former: bytes = b"", problem: str = ""
+    ) -> None:
         """Suspend the function unless the finished rounds of a loop have had these items."""
         if loop.round and loop.progress.items not in (items, former or items):
-            problem = "begins with other items than its finished rounds had"
+            problem = problem or "begins with other items than its finished rounds had"
             self._run.confirm(loop.call, loop.call.name, problem, "", "same")
         loop.progress.items = items
 
+    def confirm_loss(self, loop: OpenLoop, name: str) -> None:
+        """Suspend the function, unless a person accepts that a replay loses a variable."""
+        if not self._run.is_frozen:
+            problem = f"would lose at a replay what its rounds change in `{name}`"
+            fix = "Change only the loop's own `state`, or use flow.repeat"
+            self._run.confirm(loop.call, loop.call.name, problem, fix, "same")
+
+    def copy(self, state: object, kind: Any, label: str) -> tuple[Any, bytes, bytes]:
+        """Return a state as a replay would restore it, its stored value, and its shape."""
+        try:
+            value, shape = self._run.values.encode_as(state, kind)
+            return self._run.values.decode(value, kind, shape), value, shape
+        except BadValue as error:
+            raise Unkeepable(f"{label}: the state cannot be kept: {error}") from None
+
     def save(self, strand: Strand, position: object, loop: OpenLoop | None = None) -> Effects[Any]:
         """End a round of a loop, by default the caller's, and return the new position."""
-        run, word = self._run, "loop" if loop else "save"
+        run, word = self._run, loop.call.label.removeprefix("flow.") if loop else "save"
         loop = loop or self._loop_of_caller()
         if loop not in self._open:
-            raise misuse("flow.loop cannot continue in a later round of the loop around it")
-        try:
-            value, shape = run.values.encode_as(position, loop.kind)
-            loop.position = run.values.decode(value, loop.kind, shape)
-        except BadValue as error:
-            raise misuse(f"flow.{word}: the position cannot be kept: {error}") from None
+            raise misuse(f"flow.{word} cannot continue in a later round of the loop around it")
+        loop.position, value, shape = self.copy(position, loop.kind, f"flow.{word}")
+        if loop.stack and not self._find_statement(loop):
+            self._show(loop, value, shape)
+            return loop.position
         if len(self._compensation.undos) > loop.undos:
             raise misuse(f"flow.{word} would forget the undos of this round; plan them before it")
         if run.spawns > loop.spawns:
@@ -156,6 +179,7 @@ class Loops:
         beside = self._forget_round(loop)
         loop.round, loop.is_resumed = loop.round + 1, False
         loop.progress.loops, loop.progress.following = self._count, b""
+        loop.progress.is_saved_early = False
         record = replace(
             loop.call.new_record(Status.DONE, run.now_unix_ms()), attempts=loop.round, value=value,
             types=shape, hint=msgspec.msgpack.encode(loop.progress),
@@ -163,6 +187,23 @@ class Loops:
         run.journal.keep(loop.call.name, record, *beside)
         self._enter_round(strand, loop)
         return loop.position
+
+    def _find_statement(self, loop: OpenLoop) -> bool:
+        """Note the loop statement around `save`; return False if a replay surely has none."""
+        loop.rest = None
+        for frame in callers(calling_frame()):
+            if around := loops_around(frame.f_code, frame.f_lineno):
+                loop.rest = frame.f_code, range(frame.f_lineno + 1, lines_of(around[-1]).stop)
+                return True
+        return bool(loop.round) or not is_result_dropped(loop.call.code, loop.call.offset)
+
+    def _show(self, loop: OpenLoop, value: bytes, shape: bytes) -> None:
+        """Store a position for readers alone: a replay ignores it, and needs all records."""
+        run = self._run
+        if not (run.matcher.due or run.is_frozen):
+            record = run.journal.records[loop.call.name]
+            run.journal.amend(loop.call.name, replace(record, value=value, types=shape))
+            run.journal.is_urgent = True
 
     def _forget_round(self, loop: OpenLoop) -> list[Change]:
         run, at, changes = self._run, self._open.index(loop), list[Change]()
@@ -204,7 +245,7 @@ class Loops:
                 progress.opening.append(mark)
         elif not loop.is_resumed:
             if is_first:
-                progress.following = mark
+                progress.following, progress.is_saved_early = mark, _is_in_rest(loop)
                 hint = msgspec.msgpack.encode(progress)
                 journal.amend(loop.call.name, replace(journal.records[loop.call.name], hint=hint))
         else:
@@ -214,14 +255,39 @@ class Loops:
             if is_astray and call.name not in journal.records and mark in progress.opening:
                 raise misuse(
                     f"{call} would run again: flow.save has forgotten it, and flow.saved at "
-                    f"{loop.call.line} leads here again. Use flow.loop for a loop, and "
+                    f"{loop.call.line} leads here again. Use flow.repeat for a loop, and "
                     "flow.set_state for what others read"
                 )
+
+    def _refuse_early_save(self) -> None:
+        """Name the cause if a replay leaves its journal because it cannot resume after `save`."""
+        run = self._run
+        early = {e.prefix: e for e in self._open if e.is_resumed and e.progress.is_saved_early}
+        for entry in run.matcher.due.values() if early else ():
+            if entry.prefix in early and entry.record.position == 1:
+                call, line = short_name(entry.name), entry.record.line
+                note = (
+                    f"{call} at {line} follows flow.save within its loop, but a replay continues "
+                    f"from flow.saved at {early[entry.prefix].call.line}. Make flow.save the last "
+                    f"call of the loop, or use flow.repeat; `coord job redo {run.link.id} --from "
+                    f"'{call}'` then forgets the calls after it"
+                )
+                if run.has_work_to_lose:
+                    run.suspend_for_fix(line, note)
+                else:
+                    run.journal.discard()
+                run.stop(NoRetry(f"Misuse: {note}"))
 
     def _check_alone(self, strand: Strand, word: str) -> None:
         self._run.check()
         if strand.is_subtask or self._run.open_calls:
             raise misuse(f"flow.{word} belongs in the function's own task, after its other tasks")
+
+
+def _is_in_rest(loop: OpenLoop) -> bool:
+    """Tell whether the caller is between the last `save` of a loop and the end of its statement."""
+    code, lines = loop.rest or (None, ())
+    return any(e.f_code is code and e.f_lineno in lines for e in callers(calling_frame()))
 
 
 def _is_left(loop: OpenLoop, frames: list[FrameType]) -> bool:

@@ -435,11 +435,7 @@ class Run:
             yield from self.wait(Wait())
         if self.journal.is_full and call.kind is not Kind.UNDO:
             most = f"{RECORDS_MAX} records or {JOURNAL_BYTES_MAX >> 20} MiB"
-            self.stop(
-                NoRetry(
-                    f"{call}: the journal has {most}; use flow.saved and flow.save, or flow.loop"
-                )
-            )
+            self.stop(NoRetry(f"{call}: the journal has {most}; use flow.repeat"))
         if not self.has_begun:
             self.has_begun = True
             self.clear_suspension()

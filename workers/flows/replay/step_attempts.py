@@ -41,7 +41,7 @@ from coord.workers.flows.replay.divergence import Doubt, resolution_name
 from coord.workers.flows.replay.effects import BEGIN, Effects, Invoke, Wait
 from coord.workers.flows.replay.failures import has_any, is_expected, origin_of, suspending_in
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.source import callers, calling_frame
+from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import BadValue, Step, trace_of
 from coord.workers.flows.values import can_be_kept
 from coord.workers.jobs.job import Attempt, wait_ms
@@ -73,8 +73,7 @@ class StepAttempts:
         if record.order:
             record = yield from self._resume(call, step, record)
         while not record.is_final:
-            # The key of a step goes by its name, which no other call may get after a crash.
-            is_noted = self._is_single(step) or (call.may_read_key and not record.order)
+            is_noted = self._must_note(call, step, record)
             yield from run.begin(call, is_lazy=is_noted or step.options.lazy)
             if record.due_unix_ms and not run.is_due(record):
                 yield from self._back_off(record)
@@ -91,6 +90,14 @@ class StepAttempts:
         """Tell whether a step must not begin twice; `lazy` waives what it has from its job."""
         options = step.options
         return options.attempts_max == 1 or (self._attempts_max(step) == 1 and not options.lazy)
+
+    def _must_note(self, call: Call, step: Step, record: Record) -> bool:
+        """Tell whether even a short attempt must not begin before its start is recorded."""
+        run = self._run
+        is_after_failure = run.link.attempt > 1 and not run.journal.has_progressed
+        may_kill = is_after_failure or record.error_kind == LOST_KIND
+        # Its key goes by its name, which no other call may get after a crash and a release.
+        return may_kill or self._is_single(step) or (call.may_read_key and not record.order)
 
     # --- what an earlier run has left ---
 
@@ -260,7 +267,8 @@ class StepAttempts:
             record = replace(record, status=Status.WAITING, ended_unix_ms=run.now_unix_ms())
             due_unix_ms = record.ended_unix_ms + error.after_ms
             return run.journal.keep(call.name, replace(record, due_unix_ms=due_unix_ms))
-        if record.attempts >= self._attempts_max(step) and record.error_kind != _kind_of(error):
+        is_other = record.error_kind not in (_kind_of(error), ChildProcessError.__name__)
+        if is_other and record.attempts >= self._attempts_max(step):
             record = replace(record, attempts=0)  # the error that has used them up is gone
         record = self._failed(call, step, record, error)
         if not record.is_final or call.kind is Kind.UNDO or self._is_hopeless(step, error):
@@ -282,7 +290,8 @@ class StepAttempts:
         """Return the functions that could catch the failure of a step."""
         run = self._run
         body = getattr(run.declared.function, "__code__", call.code)
-        return [call.code, body, *(e.f_code for e in callers(calling_frame())), *run.outer_code()]
+        own = (e for e in callers(calling_frame()) if not is_library(e, run.declared.module))
+        return [call.code, body, *(each.f_code for each in own), *run.outer_code()]
 
     def _is_hopeless(self, step: Step, error: Exception) -> bool:
         return has_any(

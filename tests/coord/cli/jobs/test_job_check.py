@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, AsyncFlow, Flow, Kit, State
+from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry, State
 from coord.workers.jobs.lookup import FIND_JOBS
 
 JOBS = 3
@@ -174,3 +174,87 @@ def test_only_a_result_that_is_used_leaves_the_outcome_open(
         added[:] = [use]
         told = coord_command("job", "check", "-A", "checked_shop:app")
         assert (told.exit_code, told.stdout[:9]) == outcome
+
+
+CHECK = ("job", "check", "-A", "checked_shop:app")
+
+
+@pytest.mark.parametrize(("choice", "effects"), [("same", []), ("new", [7] * JOBS)])
+def test_what_the_check_finds_is_decided_before_any_job_is_suspended(
+    shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any, choice: str, effects: list[int]
+) -> None:
+    suspend(shop, kit, waiting[2:3])
+    resolve = ("job", "resolve", waiting[1].id, choice, "--all")
+    assert "give its -A" in coord_command(*resolve).stderr
+    assert "and 2 more" in coord_command(*resolve, "-A", "checked_shop:app").stdout
+    assert waiting[1].status().state is State.LATER
+    for each in waiting:
+        each.signal("packed")
+    kit.run()
+    assert ({each.status().state for each in waiting}, shop.effects) == ({State.DONE}, effects)
+
+
+def test_the_check_sees_dead_jobs_and_those_that_have_not_begun(
+    shop: Shop, kit: Kit, coord_command: Any
+) -> None:
+    @shop.app.job
+    def doomed(flow: Flow) -> None:
+        flow.step(int, shop.cents)
+        raise NoRetry
+
+    doomed.enqueue().wait()
+    shop.order.options(delay=3_600).enqueue(1)
+    told = coord_command(*CHECK)
+    assert (told.exit_code, told.stdout) == (0, "2 checked: 1 continues, 1 dead\n")
+    shop.cents = 7
+    vars(sys.modules["checked_shop"])["other"] = other = App()
+
+    @other.job(name="order")
+    def renamed_argument(flow: Flow, count: int) -> None: ...
+
+    assert "1 suspended if retried, of doomed" in coord_command(*CHECK).stdout
+    assert (
+        "1 stranded, of order" in coord_command("job", "check", "-A", "checked_shop:other").stdout
+    )
+
+
+def approve(flow: Flow) -> object:
+    return flow.wait("approval", kind=list[int] | None)
+
+
+def test_the_check_sees_a_signal_that_a_later_wait_cannot_read(
+    shop: Shop, kit: Kit, coord_command: Any
+) -> None:
+    @shop.app.job
+    def claim(flow: Flow) -> object:
+        flow.wait("documents")
+        return approve(flow)
+
+    handle = claim.enqueue()
+    for value in ([1], "yes"):
+        assert coord_command(*CHECK).exit_code == 0
+        handle.signal("approval", value)
+        kit.run()
+    assert "the signal 'approval' cannot be read" in coord_command(*CHECK).stdout
+    assert not coord_command(
+        "job", "resolve", handle.id, "drop", "-A", "checked_shop:app"
+    ).exit_code
+    assert coord_command(*CHECK).exit_code == 0
+
+
+def test_jobs_are_listed_by_state_and_awaited_signal(
+    shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any
+) -> None:
+    @shop.app.job
+    def claim(flow: Flow, cents: int) -> None:
+        flow.set_state("cents", cents)
+        flow.wait("approval")
+
+    def listed(*options: str) -> list[str]:
+        return list(coord_command("job", "list", "--ids", *options).stdout.split())
+
+    ids = [claim.enqueue(cents).id for cents in (5, 6)]
+    kit.run()
+    assert listed("--waits-for", "approval") == ids
+    assert listed("--published", "cents=6") == ids[1:]
+    assert coord_command("job", "list", "--published", "cents").exit_code == 2

@@ -8,11 +8,14 @@ from coord.simulation.edits.campaign import Verdict, play, shrink
 from coord.simulation.edits.programs import EDITS, HARMLESS, Case, Statement, draw_case, walk
 from coord.workers.flows import identity
 from coord.workers.flows.check import DryRun, Forecast
+from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay import failures, matching
 from coord.workers.flows.replay.divergence import Rule
 from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step
 
+DROP = Record(Kind.RESOLUTION, Status.DONE)
 TIMEOUT = Statement(1, "timeout", "x", 5)
 LOOP = Statement(2, "loop", items="ab", body=[Statement(3, "wait", "x", 3)])
 
@@ -35,6 +38,8 @@ def test_each_case_is_right_or_suspended(edit: str) -> None:
         pytest.param("setting", Rule, "check", lambda *_: None, id="no rule"),
         pytest.param("return", Replay, "_follow_journal", lambda *_: None, id="returns early"),
         pytest.param("NameError", failures, "BUGS", (), id="bugs fail"),
+        pytest.param("step key", failures, "BUGS_UNLESS_RAISED", (), id="steps undo"),
+        pytest.param("signal class", Run, "decision", lambda *_: DROP, id="signals dropped"),
         pytest.param("module", matching, "is_same_function", str.__eq__, id="modules count"),
         pytest.param("marked add", Rule, "may_run_early", lambda *_: False, id="marks unseen"),
         pytest.param("add", DryRun, "forecast", lambda *_: Forecast("continues"), id="blind check"),

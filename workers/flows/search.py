@@ -1,0 +1,129 @@
+"""Finds durable functions by the state that they publish, and the signal that they wait for."""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from typing import Any
+
+from attrs import frozen
+
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.paging import read_keys
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.sealing import unseal
+from coord.workers.flows.errors import misuse
+from coord.workers.flows.history import plain
+from coord.workers.flows.steps import BadValue, decode_value, encode_value
+from coord.workers.jobs.cancellation import WAITING
+from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.durable import STATES, FlowKeys, check_signal_name
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import every_job
+from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+
+JOBS_AT_ONCE = 100
+LIMIT_MAX = 100_000
+_UNFINISHED = (State.HELD, *WAITING, State.DEAD)
+
+
+@frozen
+class FoundFlow:
+    """A durable function that `FlowStore.find` has found.
+
+    Attributes:
+        id: the id of its job.
+        status: its job, with the name and the arguments as stored.
+        waits_for: the names of the signals that it waits for now.
+        state: all values that it has published, in plain form.
+    """
+
+    id: JobId
+    status: JobStatus
+    waits_for: tuple[str, ...]
+    state: dict[str, Any]
+
+
+async def search(
+    site: Site,
+    codecs: Codecs | None,
+    queues: Iterable[str],
+    name: str,
+    waits_for: str,
+    state: Mapping[str, object],
+    limit: int,
+) -> list[FoundFlow]:
+    """See `FlowStore.find`."""
+    check_whole("limit", limit, 1, LIMIT_MAX)
+    jobs: list[JobStatus] = []
+    for queue in queues:
+        jobs += await first_matching(
+            site, queue, _UNFINISHED, limit - len(jobs),
+            lambda found: name in ("", found.name), waits_for=waits_for, state=state, codecs=codecs,
+        )  # fmt: skip
+
+    async def described(found: JobStatus) -> FoundFlow:
+        prefix = FlowKeys(site.places, found.id).prefix + STATES.encode()
+        kvs, _ = await read_all(site.client, prefix, prefix=True)
+        values = {key[len(prefix) :].decode(): plain(kv.value, codecs) for key, kv in kvs.items()}
+        return FoundFlow(found.id, found, _awaited(found), values)
+
+    return await with_each(jobs, described)
+
+
+async def first_matching(
+    site: Site,
+    queue: str,
+    states: Iterable[State],
+    limit: int,
+    is_wanted: Callable[[JobStatus], bool],
+    *,
+    waits_for: str,
+    state: Mapping[str, object],
+    codecs: Codecs | None,
+) -> list[JobStatus]:
+    """Return the first unfinished functions of a queue that wait for a signal and have a state."""
+    try:
+        wanted = {check_name("state", n): decode_value(encode_value(e)) for n, e in state.items()}
+    except BadValue as error:
+        raise misuse(f"no state can have this value: {error}") from None
+    places = (State.LATER,) if waits_for and check_signal_name(waits_for) else _UNFINISHED
+
+    def may_match(found: JobStatus) -> bool:
+        is_durable = found.job is not None and found.job.is_durable
+        return is_durable and is_wanted(found) and waits_for in ("", *_awaited(found))
+
+    jobs: dict[JobId, JobStatus] = {}
+    for place in (each for each in states if each in places and limit):
+        first = len(jobs)
+        async for some in _batches(every_job(site, queue, place), may_match):
+            for name, value in wanted.items():
+                kvs = await read_keys(
+                    site.client, [FlowKeys(site.places, e.id).state(name) for e in some]
+                )
+                some = [
+                    found
+                    for found, kv in zip(some, kvs, strict=True)
+                    if kv is not None and decode_value(unseal(codecs, kv.value)) == value
+                ]
+            jobs.update((each.id, each) for each in some)
+            if len(jobs) - first >= limit:
+                break
+    return sorted(jobs.values(), key=lambda each: each.id.item)[:limit]
+
+
+async def _batches(
+    jobs: AsyncIterator[JobStatus], is_wanted: Callable[[JobStatus], bool]
+) -> AsyncIterator[list[JobStatus]]:
+    some: list[JobStatus] = []
+    async for found in jobs:
+        some += [found] if is_wanted(found) else []
+        if len(some) == JOBS_AT_ONCE:
+            yield some
+            some = []
+    yield some
+
+
+def _awaited(found: JobStatus) -> tuple[str, ...]:
+    return found.job.signals if found.job and found.state is State.LATER else ()
