@@ -31,7 +31,7 @@ from coord.node.server.free_port import is_free
 READY_S = 30.0
 STOP_S = 15.0
 _POLL_S = 0.02
-_PORTS = range(20_000, 32_000, 100)  # below Linux's ephemeral range
+_PORTS = range(10_100, 32_000, 100)  # above one that browsers refuse, below the ephemeral range
 _MARK = 99  # the port of a range on which the process that chose it listens
 
 # Between the choice of a range and the start of its nodes, or while they are stopped, its ports

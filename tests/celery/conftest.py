@@ -22,7 +22,7 @@ collect_ignore = (
 )
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def broker_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with started_cluster(tmp_path_factory.mktemp("celery"), nodes=1) as cluster:
         yield "coord://" + cluster.endpoints.replace("tcp://", "")

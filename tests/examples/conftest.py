@@ -12,7 +12,7 @@ import coord
 from coord.cli.demo.index.processes import node_programs
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Start a node and return where it serves clients."""
     folder: Path = tmp_path_factory.mktemp("examples")

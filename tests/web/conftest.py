@@ -20,7 +20,7 @@ collect_ignore_glob = ["django_site/*"] if IS_INSTALLED else ["*"]
 collect_ignore = [] if importlib.util.find_spec("wagtail") else ["services"]  # see `make test-web`
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with started_cluster(tmp_path_factory.mktemp("web"), nodes=1) as cluster:
         yield cluster.endpoints

@@ -16,21 +16,21 @@ from tests.coord.gateway.servers import has_etcd, running_etcd, running_gateway
 _numbers = itertools.count()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses]:
     """Return a cluster of one member."""
     with started_cluster(tmp_path_factory.mktemp("cluster"), nodes=1) as running:
         yield running
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def gateway(cluster: LocalProcesses, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Return the address of a gateway."""
     with running_gateway(cluster, tmp_path_factory.mktemp("gateway")) as address:
         yield address
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Return the address of etcd."""
     if not has_etcd():

@@ -31,7 +31,9 @@ def test_two_processes_never_choose_the_same_range():
     assert "no free ports" in refused.stderr
 
 
-def test_a_range_is_free_again_after_twenty_more():
+def test_a_range_is_free_again_after_twenty_more(monkeypatch):
+    # Tests that run beside this one would take the range once it is free.
+    monkeypatch.setattr("coord.testing.local_cluster._PORTS", range(2_000, 7_000, 100))
     first = free_base_port(3)
     later = [free_base_port(3) for _ in range(20)]
     assert first not in later

@@ -59,7 +59,7 @@ class Browser:
         return reply.json()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Start a node and return its client address."""
     folder: Path = tmp_path_factory.mktemp("console")
