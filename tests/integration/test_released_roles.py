@@ -120,7 +120,7 @@ def test_programs_under_the_roles_of_0_4_work_and_are_protected(endpoints: str, 
         with pytest.raises(QuotaExceeded):
             app.jobs.enqueue("mail", Job("f"))
     with App(user="marketing", password="marketing") as app:
-        app.schedule("push-a", "@daily", app.job(name="f")(lambda: None).call())
+        app.schedule("push-a", "@daily", app.job(name="f")(lambda: None).call(), paused=True)
 
     told = run("root", "doctor").stdout
     for about in ("bind_queues", "required", "covers_output"):
@@ -169,7 +169,7 @@ def test_what_required_encryption_would_refuse_is_listed(endpoints: str) -> None
         codecs = [Encryption({1: b"k" * 32}, sealed=sealed)]
         with App(user="operator", password="operator", codecs=codecs) as app:
             send = app.job(name="send", queue="mail")(lambda: None)
-            app.schedule("daily", "@daily", send.call())
+            app.schedule("daily", "@daily", send.call(), paused=True)
             return [send.enqueue().id, send.options(delay=3600).enqueue().id]
 
     earlier = release(sealed=False)

@@ -41,9 +41,8 @@ async def load(context: Context, table: str) -> dict[str, int]:
     rows = random.Random(f"{table} {context.run}").randrange(20_000, 90_000)
     context.log.warning("reading %s, attempt %s", table, context.attempt)
     assert context.run is not None
-    is_today, is_down = (
-        context.run.due.astimezone(ZoneInfo(ZONE)).date() == days_ago(each) for each in (0, 6)
-    )
+    age = datetime.now(ZoneInfo(ZONE)) - context.run.due.astimezone(ZoneInfo(ZONE))
+    is_today, is_down = age.days <= 0, age.days == 6
     await _work_for(rows / (100_000 if is_today else 2_000_000))
     if table == "orders_us" and (is_down or (is_today and context.attempt == 1)):
         raise ConnectionError("warehouse-us closed the connection")

@@ -1,6 +1,6 @@
 """The schedule editor and the views of runs, as people use them in a browser."""
 
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from itertools import islice, product
 from zoneinfo import ZoneInfo
 
@@ -146,12 +146,15 @@ def test_last_week_runs_again_and_the_right_day_is_approved(shop, page):
     rule = Cron("30 0 * * *", ZONE)
     schedules(shop, "set", Schedule.of_pipeline("nightly", Pipeline("etl", (publish,)), rule))
     schedules(shop, "pause", "nightly")
-    week = [days_ago(days_ago(0).weekday() + 7) + timedelta(each) for each in range(7)]
+    began = days_ago(0)
     page.open(shop.address)
     page.run(COUNT_CLICKS)
     page.click("nav a", "Schedules")
     page.click("td a", "nightly")
     page.click("button", "Last week")
+    monday = date.fromisoformat(page.run("return document.querySelector('[name=first]').value"))
+    assert monday in {day - timedelta(day.weekday() + 7) for day in (began, days_ago(0))}
+    week = [monday + timedelta(each) for each in range(7)]
     page.type("[name=max_running]", "7")
     page.click("button", "Backfill these days")
     page.wait_for("dialog", "Start 7 runs?")
