@@ -1,6 +1,8 @@
 """What the house rules look at: the files that belong to the project, read once."""
 
 import ast
+import gc
+import re
 import subprocess
 from pathlib import Path
 
@@ -43,12 +45,13 @@ def project_files() -> list[str]:
     return _project_files()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")  # millions of nodes would slow every later collection of garbage
 def sources(project_files: list[str]) -> list[Source]:
     """Return every Python file of the project."""
-    found = []
-    for path in project_files:
-        if path.endswith(".py") and not path.startswith("tests/golden/"):
-            text = (ROOT / path).read_text()
-            found.append(Source(path, text, ast.parse(text, path)))
-    return found
+    paths = [each for each in project_files if re.fullmatch(r"(?!tests/golden/).*\.py", each)]
+    texts = {path: (ROOT / path).read_text() for path in paths}
+    gc.disable()  # it would scan the growing trees again and again
+    try:
+        return [Source(path, text, ast.parse(text, path)) for path, text in texts.items()]
+    finally:
+        gc.enable()
