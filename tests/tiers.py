@@ -7,7 +7,7 @@ markers say otherwise: `long` and `foreign` have no budget, and `integration` on
 """
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from pathlib import Path
 
 import pytest
@@ -18,6 +18,8 @@ HERE = Path(__file__).parent
 BUDGET_S = 0.2
 GUARANTEE_BUDGET_S = 3.0
 COSTLY_FILE_S = 15.0
+UNLISTED_SLOW_S = 3.0  # a guess for a test with one of these markers
+_SLOW = ("long", "foreign", "integration")
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
 CANNOT = "this machine "
 
@@ -56,11 +58,11 @@ class Tiers:
 
     def costly_first(self, items):
         """A costly file that began last would keep one process busy and leave the others idle."""
-        file_s = {file: sum(functions.values()) for file, functions in self.costs.items()}
+        file_s = Counter({file: sum(functions.values()) for file, functions in self.costs.items()})
         for item in items:
-            if item.get_closest_marker("long"):
-                file = function_of(item.nodeid)[0]
-                file_s[file] = max(file_s.get(file, 0), COSTLY_FILE_S)
+            file, name = function_of(item.nodeid)
+            if name not in self.costs.get(file, ()) and any(map(item.get_closest_marker, _SLOW)):
+                file_s[file] += UNLISTED_SLOW_S
         place = {file: -seconds for file, seconds in file_s.items() if seconds >= COSTLY_FILE_S}
         return sorted(items, key=lambda each: place.get(function_of(each.nodeid)[0], 0))
 
