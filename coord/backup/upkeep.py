@@ -12,7 +12,7 @@ from coord.backup.archive import Archive
 from coord.backup.catalog import HOUR_MS, Kind, ObjectName, expired, mergeable, runs_of, time_text
 from coord.backup.description import Listing
 from coord.backup.entries import Entries, merged
-from coord.errors import Corruption, ProtocolError, Unavailable
+from coord.errors import CoordError, Corruption, ProtocolError
 from coord.node.report import Report
 from coord.process.clock import unix_ms
 from coord.protocol.codec import decode_batch
@@ -31,11 +31,7 @@ class Upkeep:
         self._report = report
 
     def run(self, merge_s: float = math.inf) -> None:
-        """Do it, but begin no merge after `merge_s`. Failures of the storage are only reported.
-
-        Raises:
-            Misuse: an object has another key or a newer format.
-        """
+        """Do it, but begin no merge after `merge_s`. Failures are reported, and stop no follower."""
         listing = self._listing
         # One clock that is far ahead must not empty the backup.
         now_ms = min(listing.ends[self._cluster], unix_ms())
@@ -44,7 +40,7 @@ class Upkeep:
             self._archive.delete_records(set(listing.stored) - set(listing.records.values()))
             if not listing.fork:  # the other writer may have set the retention
                 self._merge(self._expire(now_ms), now_ms, time.monotonic() + merge_s)
-        except Unavailable as error:  # a bucket may forbid deletes
+        except CoordError as error:  # a bucket may forbid deletes
             self._report("old objects not deleted", {"reason": str(error)})
 
     def _expire(self, now_ms: int) -> Listing:

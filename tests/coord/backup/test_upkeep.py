@@ -14,7 +14,7 @@ from coord.backup import catalog, replay
 from coord.backup.archive import Archive
 from coord.backup.catalog import HOUR_MS, Kind
 from coord.backup.entries import Entries, merged
-from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.errors import Unavailable
 from coord.protocol import requests as op
 from coord.recipes import BlobStore
 from coord.testing.local_cluster import wait_for
@@ -172,7 +172,7 @@ def test_saving_goes_on_without_a_listing_while_a_pass_runs(cluster, archive):
     def delete(_names):
         deleting.set()
         go_on.wait(60)
-        raise Misuse("unexpected", ErrorCode.INVALID_OPTION)
+        raise RuntimeError("unexpected")
 
     following.step()
     with patch.object(archive, "delete", delete), patch.object(archive, "listing", pytest.fail):
@@ -183,7 +183,7 @@ def test_saving_goes_on_without_a_listing_while_a_pass_runs(cluster, archive):
         assert following.step().revision == revision
         following.start_tidying()
         go_on.set()
-        with pytest.raises(Misuse, match="unexpected"):
+        with pytest.raises(RuntimeError, match="unexpected"):
             wait_for(following.start_tidying, 60, str)
 
 
