@@ -107,7 +107,8 @@ class ObjectStore:
 
     def _pages(self, method: str, start: str, marks: list[str], **given: str) -> Iterator[Any]:
         """Yield all pages of a listing of S3; `marks` are the parameters that continue it."""
-        bucket, _, prefix = f"{self._root.rstrip('/')}/{start}".partition("/")
+        bucket, key, _ = self._system.split_path(f"{self._root}/name")
+        prefix = key.removesuffix("name") + start
         after: dict[str, str] = {}
         while True:
             page = self._system.call_s3(method, Bucket=bucket, Prefix=prefix, **given, **after)
