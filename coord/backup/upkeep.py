@@ -31,7 +31,7 @@ class Upkeep:
         self._report = report
 
     def run(self, merge_s: float = math.inf) -> None:
-        """Do it, but begin no merge after `merge_s`. Failures are reported, and stop no follower."""
+        """Do it, but begin no merge after `merge_s`. Failures are only reported."""
         listing = self._listing
         # One clock that is far ahead must not empty the backup.
         now_ms = min(listing.ends[self._cluster], unix_ms())
