@@ -196,6 +196,8 @@ def _read(name: str, of: BlockingProxy) -> Any:
 
 def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) -> Any:
     method = getattr(target, name)
+    if getattr(method, "thread_safe", False) and portal.alive:
+        return method(*args, **kwargs)
     if getattr(method, "calls_in_thread", False):
         args = tuple(_given_faces(portal, each) for each in args)
         kwargs = {key: _given_faces(portal, each) for key, each in kwargs.items()}

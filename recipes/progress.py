@@ -34,6 +34,7 @@ from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.decoding import UNREADABLE, encoded
 from coord.recipes.parts.duty import Duty
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, SessionStore
+from coord.recipes.parts.threads import thread_safe
 from coord.recipes.parts.waits import while_kept
 from coord.recipes.view import View
 
@@ -126,6 +127,7 @@ class Reporter:
             except (CoordError, TimeoutError) as failure:
                 log.warning("%s could not send its last reports: %r", self._label, failure)
 
+    @thread_safe
     def report(self, task: str, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of `task`. Returns at once, and any thread may call it.
 
@@ -138,6 +140,7 @@ class Reporter:
         self._reports[put.key] = put.value
         self._mark(put.key)
 
+    @thread_safe
     def clear(self, task: str) -> None:
         """Remove `task` from the board. Returns at once, and any thread may call it.
 

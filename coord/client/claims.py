@@ -16,7 +16,7 @@ from coord.client.packets import NEVER_MS
 from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
 from coord.client.writes import WRITER_RENEW_MS
-from coord.errors import CoordError, ErrorCode, error_from
+from coord.errors import CoordError, ErrorCode, Unavailable, error_from
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ClaimFrame, ClaimWaiting, WriteFrame, WriteRejected, WriteReply
@@ -33,8 +33,8 @@ class ClaimSink(Protocol):
         """The claim has ended; nothing more is claimed until the next demand."""
         ...
 
-    def on_notice(self, *, is_held: bool) -> None:
-        """There is nothing to claim now; or, unless `is_held`, the member cannot hold claims."""
+    def on_notice(self) -> None:
+        """There is nothing to claim now, and the member holds the claim."""
         ...
 
 
@@ -68,7 +68,7 @@ class ClaimLane:
         self._wants_notice = False
         self._write: Txn | None = None
         self._address = ""
-        self._is_changed = self._was_held = False
+        self._is_changed = False
         self._is_owed = False  # whether the member has to react to the last message
         self._owed_at_ms = 0.0
         self._failures = 0
@@ -106,14 +106,16 @@ class ClaimLane:
             self._routes.shun(avoid, now_ms + self._settings.attempt_ms)
         if (refusal := self._routes.refusal("", now_ms)) is not None:
             self._end(error_of(*refusal))
-        elif address := self._routes.for_writes(now_ms, avoid):
+        elif not (address := self._routes.for_writes(now_ms, avoid)):
+            self.step_at_ms = now_ms + self._settings.retry_ms
+        elif self._routes.holds_claims(address):
             self._send(address, now_ms)
         else:
-            self.step_at_ms = now_ms + self._settings.retry_ms
+            self._end(
+                Unavailable("the member is too old to hold claims; upgrade the members first")
+            )
 
     def _send(self, address: str, now_ms: float) -> None:
-        if self._was_held and self._write is None and not self._routes.holds_claims(address):
-            self._write = Txn()  # to learn what came of it at the other member
         writer, number, reserve = self.writer, self._number, self._settings.use_reserve
         frame: WriteFrame | ClaimFrame
         is_owed = True
@@ -121,15 +123,10 @@ class ClaimLane:
             frame = WriteFrame(writer, 0, 0, (OpenWriter(),), reserve)
         elif self._write is not None:
             frame = WriteFrame(writer, number, number, (self._write,), reserve)
-        elif self._routes.holds_claims(address):
-            self._was_held = True
+        else:
             # The notice for a repetition shows that the member still holds the claim.
             is_owed = bool(self._demand.room) and (self._wants_notice or not self._is_changed)
             frame = ClaimFrame(writer, number, *self._claim, self._demand, is_owed, reserve)
-        else:
-            self._is_owed, self.step_at_ms = False, self._renew_at_ms
-            self._sink.on_notice(is_held=False)
-            return
         if not self._wire.send(address, client_frames.encode(frame)):
             self.step_at_ms = now_ms + self._settings.retry_ms
             return
@@ -152,10 +149,10 @@ class ClaimLane:
             self.step_at_ms = 0.0 if self._is_changed else now_ms + limits.CLAIM_REPEAT_MS
             if self._wants_notice:
                 self._wants_notice = False
-                self._sink.on_notice(is_held=True)
+                self._sink.on_notice()
 
     def _replied(self, frame: WriteReply, now_ms: float) -> None:
-        reply, self._was_held = frame.replies[0], False
+        reply = frame.replies[0]
         if isinstance(reply, ErrorReply) and (
             reply.code == ErrorCode.WRITER_EXPIRED or not self._number
         ):

@@ -19,7 +19,6 @@ class Notice(Enum):
     """Why a claim has taken nothing yet."""
 
     WAITING = "waiting"  #: there is nothing to take, and the member holds the claim
-    NOT_HELD = "not held"  #: the member is of 0.4.0; look for keys yourself, and `write` the claim
 
 
 class Carrier(Protocol):
@@ -95,12 +94,10 @@ class WaitingClaim:
         self._answers.append(answer)
         self._arrived.set()
 
-    def on_notice(self, *, is_held: bool) -> None:
+    def on_notice(self) -> None:
         """See `ClaimSink`."""
-        if not is_held:
-            self._asked = Demand()
         if not self._is_writing:
-            self._notice = Notice.WAITING if is_held else Notice.NOT_HELD
+            self._notice = Notice.WAITING
             self._arrived.set()
 
 

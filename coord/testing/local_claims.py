@@ -118,7 +118,7 @@ class LocalCarrier:
         waits.add(self._id, *self._claim, demand)
         self._claims.serve(self._store())
         if wants_notice and waits.is_waiting(self._id):
-            self.link.to_claimer(partial(self._sink.on_notice, is_held=True))
+            self.link.to_claimer(self._sink.on_notice)
 
     def _hear(self, answer: TxnReply | CoordError) -> None:
         self._heard += 1

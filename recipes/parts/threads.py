@@ -25,6 +25,12 @@ def calls_in_thread(method: F) -> F:
     return method
 
 
+def thread_safe(method: F) -> F:
+    """Mark a method that any thread may call, so that a blocking face calls it directly."""
+    vars(method)["thread_safe"] = True
+    return method
+
+
 def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
     """Call a function on a new thread, for which the program does not wait when it ends.
 

@@ -566,3 +566,12 @@ def test_an_async_handler_runs_or_is_refused(row: str, client: Client, name: str
         assert ("async def" in str(error), calls) == (True, [])  # noqa: PT017 - either is right
     else:
         assert calls
+
+
+def test_a_handler_on_the_thread_of_the_client_can_report(client: Client, name: str) -> None:
+    with (
+        blocking.Reporter(client, None, f"progress/{name}/") as reporter,
+        blocking.Live(client, f"{name}/", lambda _: reporter.report("it", 1)),
+    ):
+        client.put(f"{name}/it")
+        eventually(lambda: client.get(f"progress/{name}/it").count)

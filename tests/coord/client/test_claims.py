@@ -33,8 +33,9 @@ class Claimer:
         )
         for node, address in enumerate((A, B), 1):
             bench.link(address)
-            holds = address not in old
-            bench.receive(address, HelloReply(1, CLUSTER, node, 1, 1, 1, (), holds_claims=holds))
+            bench.receive(
+                address, HelloReply(1, CLUSTER, node, 1, 1, 1, (), holds_claims=address not in old)
+            )
         self.heard = []
         self.lane = bench.core.open_claims(b"sources", 7, b"held/", self)
         [(_, opening)] = self.ask(1)
@@ -44,8 +45,8 @@ class Claimer:
     def on_answer(self, answer):
         self.heard.append(answer)
 
-    def on_notice(self, *, is_held):
-        self.heard.append("waits" if is_held else "not held")
+    def on_notice(self):
+        self.heard.append("waits")
 
     def sent(self):
         self.bench.core.flush(self.bench.now_ms)
@@ -123,14 +124,11 @@ def test_a_passing_refusal_is_tried_elsewhere_and_a_lasting_one_reported(claimer
     assert [type(each) for each in claimer.heard] == [Refused]
 
 
-def test_a_claim_that_moves_to_a_member_of_the_previous_release_is_ended_first():
+def test_a_member_that_cannot_hold_claims_is_an_error():
     claimer = Claimer(old=[B])
     claimer.bench.unlink(A)
-    [(address, ending)] = claimer.sent()
-    assert (address, ending.first_seq, ending.ops) == (B, 1, (Txn(),))
-    claimer.reply(B, 1, ANSWER)
-    assert claimer.ask(1) == []
-    assert claimer.heard == [ANSWER, "not held"]
+    assert claimer.sent() == []
+    assert ["too old" in str(each) for each in claimer.heard] == [True]
 
 
 def test_its_writer_is_kept_alive_and_replaced_if_that_fails(claimer):
