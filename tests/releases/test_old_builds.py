@@ -1,0 +1,52 @@
+"""Programs of the previous release and of this one build for each other."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+import coord
+from coord.errors import Refused
+from coord.recipes import BlobStore, blocking
+from coord.testing.local_cluster import started_cluster, wait_for
+
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]
+# Receives the newest version, and builds the next.
+PARTICIPANT = """
+import sys
+import coord
+from coord.recipes import BlobStore, blocking
+
+endpoints, blobs, into = sys.argv[1:]
+with coord.connect(endpoints, timeout=60) as client:
+    build = blocking.Build(client, "b/", blobs=BlobStore(blobs))
+    build.take_part(None, lambda _: bytes(2_000_000), after=build.wait(into=into).revision)
+"""
+
+
+def test_an_old_program_receives_a_rolled_back_folder_and_builds_on(previous_release, tmp_path):
+    blobs, folder, into = tmp_path / "blobs", tmp_path / "index", tmp_path / "into"
+    folder.mkdir()
+    blobs.mkdir()
+    with (
+        started_cluster(tmp_path, nodes=1) as cluster,
+        coord.connect(cluster.endpoints, timeout=60) as client,
+    ):
+        build = blocking.Build(client, "b/", blobs=BlobStore(blobs, create=True))
+        for content in (b"1", b"2"):
+            (folder / "file").write_bytes(content * 2_000_000)
+            build.take_part(None, lambda _: folder, after=build.revision())
+        build.roll_back()
+        with build.follow() as view:
+            subprocess.run(
+                [sys.executable, "-c", PARTICIPANT, cluster.endpoints, blobs, into],
+                cwd=previous_release,
+                env=os.environ | {"PYTHONPATH": str(previous_release)},
+                check=True,
+            )
+            wait_for(lambda: view.wait().version == 4, 60, lambda: str(view.error))
+            assert view.wait().value == bytes(2_000_000)
+        assert (into / "file").read_bytes() == b"1" * 2_000_000
+        with pytest.raises(Refused, match="no previous version"):
+            build.roll_back()
