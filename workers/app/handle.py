@@ -33,7 +33,7 @@ from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.lookup import JobStatus, find, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved
 from coord.workers.jobs.published import (
     DEFAULT_STREAM,
     StreamItem,
@@ -80,7 +80,7 @@ class AsyncJobHandle(Generic[R]):
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await find_surely((await self._reached()).site, self.id)
+        return await find_moved((await self._reached()).site, self.id)
 
     async def wait(
         self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
@@ -217,7 +217,7 @@ class AsyncJobHandle(Generic[R]):
         store = await self._reached()
         kv = only(await store.client.get(store.places.progress + str(self.id).encode()))
         if kv is None:
-            found = await find(store.site, self.id)
+            found = await store.find(self.id)
             job = found.job if found is not None and found.ending is None else None
             return Progress(*job.progress) if job is not None and job.progress else None
         try:

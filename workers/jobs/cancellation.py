@@ -6,7 +6,7 @@ from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved, find_surely
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
@@ -21,10 +21,8 @@ UNDONE = "it was dead, and retried to run its undos"
 async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: str = "") -> State:
     """Cancel a job; see `JobStore.cancel`."""
     for _ in range(TRIES_MAX):
-        found = await find_surely(site, job_id)
-        if found.ending is not None and found.ending.moved_to:
-            job_id = JobId.parse(found.ending.moved_to)
-            continue
+        found = await find_moved(site, job_id)
+        job_id = found.id
         if found.state in ENDED:
             return found.state
         if found.job is not None and found.job.is_durable and not now:

@@ -171,6 +171,14 @@ def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> JobStatu
     return evolve(found, cancel_reason=reason)
 
 
+async def find_moved(site: Site, job_id: JobId) -> JobStatus:
+    """Like `find_surely`, but a job that was moved is found under its present id."""
+    found = await find_surely(site, job_id)
+    while found.ending is not None and found.ending.moved_to:
+        found = await find_surely(site, JobId.parse(found.ending.moved_to))
+    return found
+
+
 async def find_surely(site: Site, job_id: JobId) -> JobStatus:
     """Return a job as it is now.
 

@@ -18,7 +18,7 @@ from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_ent
 from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.job import Job, JobId, JobOutcome, encode_ending, encode_job, rank
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -41,10 +41,8 @@ async def move(site: Site, job_id: JobId, queue: str | None, priority: int | Non
     digit = None if priority is None else rank(priority)
     await FormatLevel(site.client, site.places).require(2, "moving a job")
     for _ in range(TRIES_MAX):
-        found = await find_surely(site, job_id)
-        if found.ending is not None and found.ending.moved_to:
-            job_id = JobId.parse(found.ending.moved_to)
-            continue
+        found = await find_moved(site, job_id)
+        job_id = found.id
         new_id = JobId(queue or job_id.queue, (digit or job_id.item[0]) + job_id.item[1:])
         if new_id == job_id:
             return job_id

@@ -10,7 +10,7 @@ from coord.cli.output import Format, print_json, write_out
 from coord.workers.errors import UnknownJob
 from coord.workers.jobs.job import Attempt, JobId
 from coord.workers.jobs.logs import LogPiece, follow_log, log_so_far
-from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import attempts_of, when
@@ -36,14 +36,14 @@ async def logs(
     """
     if follow and attempt is not None:
         raise click.UsageError("--follow and --attempt are mutually exclusive")
-    found = decoded(await find_surely(store.site, job_id), app)
+    found = decoded(await find_moved(store.site, job_id), app)
     ended = [each for each in attempts_of(found) if attempt in (None, each.number)]
     if follow:
         await _follow(store, found, ended, form)
         return
     running = None
     if found.state is State.HELD and attempt in (None, found.attempt):
-        running = await log_so_far(store, job_id)
+        running = await log_so_far(store, found.id)
     if form is Format.JSON:
         entries = [_as_json(each) for each in ended]
         if running is not None:

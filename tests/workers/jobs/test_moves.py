@@ -9,7 +9,7 @@ from coord.errors import Refused
 from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
-from coord.workers import Job, JobStore, State
+from coord.workers import App, Job, JobStore, Kit, State
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.new_job import NewJob
 
@@ -99,3 +99,14 @@ async def test_a_job_that_runs_or_is_part_of_other_work_stays(
         await world.claim()
     with pytest.raises(Refused, match=why):
         await store_of(world).move(job, priority=9)
+
+
+def test_the_handle_of_a_moved_job_follows_it() -> None:
+    app = App()
+    double = app.job(name="double")(lambda number: 2 * number)
+    with Kit(app) as kit:
+        handle = double.options(delay=60).enqueue(2)
+        moved = app.jobs.move(handle.id, priority=9)
+        assert (handle.status().id, handle.status().state) == (moved, State.LATER)
+        kit.advance(minutes=2)
+        assert handle.result() == 4
