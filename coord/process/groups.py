@@ -1,4 +1,4 @@
-"""Finds the processes of a process group besides its leader."""
+"""Finds the processes of a process group besides its leader, and the groups that they began."""
 
 import math
 import os
@@ -6,6 +6,8 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 
 _CLOCKS_DIFFER_S = 0.02
 _STATE, _START_TIME, _IGNORED = 0, 19, 30  # fields of stat after the name; see proc(5)
@@ -19,6 +21,19 @@ def has_followers(leader: int, age_s: float) -> bool:
 def is_cleaning_up(leader: int) -> bool:
     """Tell whether a process leads a group with another living one that does not ignore TERM."""
     return not all(map(_ignores_term, _followers(leader, math.inf)))
+
+
+def descendant_groups(leader: int) -> set[int]:
+    """Return the other groups of a leader's descendants in its session; only Linux tells."""
+    groups, parents = set(), [leader]
+    while parents:
+        parent = parents.pop()
+        with suppress(OSError):  # it has just ended
+            if os.getsid(parent) == os.getsid(leader):
+                groups.add(os.getpgid(parent))
+                for listing in Path(f"/proc/{parent}/task").glob("*/children"):
+                    parents += map(int, listing.read_text().split())
+    return groups - {leader, os.getpgid(0)}
 
 
 def _ignores_term(pid: int) -> bool:

@@ -435,6 +435,8 @@ class ChildPool:
                 child.send([Recall()])
             for held in child.assigned.values():
                 if any(map(is_wanted, jobs_of(held))):
+                    if child not in self._interrupted:
+                        child.include_other_groups()
                     self._interrupt(child, held, reason)
                     self._interrupted.setdefault(child, []).append(held)
                     count += len(jobs_of(held))

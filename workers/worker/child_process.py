@@ -19,7 +19,7 @@ import structlog
 from coord.client.shield import outlasting
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
-from coord.process.groups import is_cleaning_up
+from coord.process.groups import descendant_groups, is_cleaning_up
 from coord.process.parent_death import Guard
 from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import (
@@ -133,6 +133,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.loop_watch = LoopWatch()
         self.is_spoiled = False
         """Whether a job has left something running in it, which ends only with it."""
+        self._other_groups: set[int] = set()
         self._owner = owner
         self._echo = echo
         self._frames = Frames()
@@ -233,6 +234,11 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif step is LoopAction.DUMP_STACKS:
             self.ask_for_stacks()
 
+    def include_other_groups(self) -> None:
+        """Let those programs end with it too that are now in other groups, as under `timeout`."""
+        if self.pid is not None:
+            self._other_groups = descendant_groups(self.pid)
+
     def kill(self, reason: str) -> None:
         """Kill the child and all processes of its process group, such as those its jobs started.
 
@@ -269,8 +275,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def _signal_group(self, pid: int, number: int) -> None:
         """Signal the processes started by its jobs, whether the child itself is alive or not."""
         # None is left, or the group does not exist yet; macOS refuses one that has only zombies.
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(pid, number)
+        for group in (pid, *self._other_groups):
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(group, number)
 
     def ask_for_stacks(self) -> None:
         """Have the child write the stacks of its threads to its standard error."""

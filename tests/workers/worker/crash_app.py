@@ -34,8 +34,9 @@ def beat(ctx: Context, log: str, until: str) -> str:
 
 @app.job(exclusive=True)
 def beat_alone(log: str, until: str) -> None:
-    _note(log, os.getpid())
-    _await_file(until)
+    script = f"echo $$ >> {log}; until [ -e {until} ]; do sleep 0.2; done"
+    group = 0 if sys.platform == "linux" else None  # one of its own, as under `timeout`
+    subprocess.Popen(["sh", "-c", script], process_group=group).wait()
 
 
 @app.job
