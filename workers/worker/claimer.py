@@ -380,6 +380,6 @@ def _starts(entries: Collection[str]) -> tuple[bytes, ...]:
 
 def _sources_of(settings: WorkerSettings) -> Sources:
     starts, excluded = _starts(settings.queues), _starts(settings.excluded_queues)
-    ranks = (starts,) if settings.fair else tuple((each,) for each in starts)
-    ranks += (excluded,) if excluded else ()
+    served = [starts] if settings.fair else [(each,) for each in starts]
+    ranks = (*served, excluded) if excluded else tuple(served)
     return Sources(settings.places.queues, ranks, b"ready/", b"shut/", settings.places.cancels)

@@ -73,16 +73,14 @@ class OutageGuard:
         if self._patient is None:
             return
         while True:
-            while not self.is_in_doubt:
+            while self._sure_for_s() > self._doubt_s:  # renewals move the deadline
                 await self._sleep_towards(self._doubt_s, CLOCK_CHECK_S)
             jobs = self._pool.interrupt_some(self.is_exclusive, IN_DOUBT)
-            about = {"worker": self._settings.name, "interrupted": jobs}
-            log.warning(
-                "lease in doubt; no job starts, and exclusive jobs are interrupted", **about
-            )
+            event = "lease in doubt; no job starts, and exclusive jobs are interrupted"
+            log.warning(event, worker=self._settings.name, interrupted=jobs)
             while self._kill_s < self._sure_for_s() <= self._doubt_s:
                 await self._sleep_towards(self._kill_s, CHECK_S)
-            if self.is_in_doubt:
+            if self._sure_for_s() <= self._kill_s:
                 self._pool.kill_interrupted()
             while self.is_in_doubt:  # noqa: ASYNC110 - the client renews without telling
                 await asyncio.sleep(CHECK_S)

@@ -278,7 +278,7 @@ class WorkerSession:
         """Go on with the jobs of a lost session, and end those that others have taken meanwhile."""
         jobs = previous._work_to_keep()
         reclaiming = reclaim(self._client, self._places, self._session.lease, jobs)
-        claims = await unless(self._shutdown.at_least(Urgency.STOP), reclaiming, {})
+        claims = await unless(self._shutdown.at_least(Urgency.STOP), reclaiming, None) or {}
         self._log.info("jobs claimed again", regained=len(claims), lost=len(jobs) - len(claims))
         self._pool.owner, self._previous = self, None
         running = set(self._pool.assigned)

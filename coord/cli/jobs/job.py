@@ -11,6 +11,7 @@ from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
 from coord.cli.jobs.job_list import list_
 from coord.cli.jobs.job_logs import logs
+from coord.cli.jobs.job_move import move
 from coord.cli.jobs.job_reasons import reasons
 from coord.cli.jobs.job_run import run
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
@@ -50,6 +51,7 @@ job.add_command(check)
 job.add_command(codecs)
 job.add_command(list_)
 job.add_command(logs)
+job.add_command(move)
 job.add_command(redo)
 job.add_command(resolve)
 job.add_command(job_history.find)

@@ -105,8 +105,8 @@ class Trail:
 
     def continued(self, claim: Stay) -> Stay | None:
         """Return the claim that one continues: the same worker has lost it with its lease."""
-        *_, held, between = [None, None, *(it for it in self.stays if it.revision < claim.revision)]
-        if not (held and between and held.worker == claim.worker and between.job == held.job):
+        last = [it for it in self.stays if it.revision < claim.revision][-2:]
+        if len(last) < 2 or last[0].worker != claim.worker or last[0].job != last[1].job:
             return None
         return [it for it in self.entries(State.HELD) if it.revision < claim.revision][-1]
 

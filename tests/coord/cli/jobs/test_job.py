@@ -341,3 +341,13 @@ def test_a_job_takes_the_standard_flags_and_is_listed_as_running(coord_command: 
         listing = ("job", "list", "mail", "--state", state)
         assert " running " in coord_command(*listing).stdout
         assert '"held"' in coord_command(*listing, "-w", "json").stdout
+
+
+def test_move_prints_the_new_id_and_the_old_one_still_shows_the_job(command: Any) -> None:
+    old = submitted(command, "send", "--queue", "mail")
+    new = JobId.parse(
+        command("job", "move", old, "--queue", "bulk", "--priority", "9").stdout.strip()
+    )
+    assert (new.queue, new.priority) == ("bulk", 9)
+    assert json.loads(command("job", "show", old, "-w", "json").stdout)["id"] == new
+    assert "give --queue" in command("job", "move", new).stderr
