@@ -343,11 +343,11 @@ def test_a_job_takes_the_standard_flags_and_is_listed_as_running(coord_command: 
         assert '"held"' in coord_command(*listing, "-w", "json").stdout
 
 
-def test_move_prints_the_new_id_and_the_old_one_still_shows_the_job(command: Any) -> None:
-    old = submitted(command, "send", "--queue", "mail")
+def test_move_prints_the_new_id_and_the_old_one_still_shows_the_job(coord_command: Any) -> None:
+    old = submitted(coord_command, "send", "--queue", "mail")
     new = JobId.parse(
-        command("job", "move", old, "--queue", "bulk", "--priority", "9").stdout.strip()
+        coord_command("job", "move", old, "--queue", "bulk", "--priority", "9").stdout.strip()
     )
     assert (new.queue, new.priority) == ("bulk", 9)
-    assert json.loads(command("job", "show", old, "-w", "json").stdout)["id"] == new
-    assert "give --queue" in command("job", "move", new).stderr
+    assert json.loads(coord_command("job", "show", old, "-w", "json").stdout)["id"] == new
+    assert "give --queue" in coord_command("job", "move", new).stderr
