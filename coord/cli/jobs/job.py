@@ -23,7 +23,7 @@ from coord.errors import Refused
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find_surely
+from coord.workers.jobs.lookup import find_moved, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines
@@ -79,7 +79,7 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     Example:
         coord job show mail:5000000000000012a0000
     """
-    view = await flows_of(store).view(job_id)
+    view = await flows_of(store).view((await find_moved(store.site, job_id)).id)
     found = decoded(view.found, app)
     if form is Format.JSON:
         journal = journal_json(view)
