@@ -15,6 +15,7 @@ from coord.client.connection import Connection
 from coord.client.embedded import place_of
 from coord.client.settings import ENDPOINTS_VARIABLE
 from coord.errors import Misuse
+from coord.workers.jobs.keys import KeyLayout
 
 CONSOLE = ("127.0.0.1", 7480)
 _OF_WORKER = ("app", "include", "slots", "log_level")
@@ -43,11 +44,13 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
     has_started_store = False
 
     @contextlib.asynccontextmanager
-    async def beside(connection: Connection) -> AsyncIterator[None]:
+    async def beside(connection: Connection, places: KeyLayout) -> AsyncIterator[None]:
         nonlocal has_started_store
         _refuse_cluster(connection.endpoints, given["app"])
         has_started_store = embedded.running_pid(place_of(os.environ)) is None
-        console = ConsoleProcess(None, listen or _free_address(), options=("-A", given["app"]))
+        # Without the application, the console checks calls against the reloaded worker's functions.
+        space = f"--space={os.fsdecode(places.space)}"
+        console = ConsoleProcess(None, listen or _free_address(), options=(space,))
         try:
             if not no_console and _has_console():
                 await console.start()

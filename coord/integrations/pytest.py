@@ -31,11 +31,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("coord_check_failures", "Whether a job that fails unnoticed fails.", "bool")
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, None, None]:
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Iterator[None]:
     """Switch the guard on before a conftest.py or another plugin imports the application."""
     _guard(early_config)
-    return (yield)
+    yield
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -149,30 +149,26 @@ class _Unnoticed(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         self._logged.append(record.getMessage())
 
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
-        """Check the fixture's kit in the test itself, so that this fails and not its teardown."""
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> None:
+        """Check the kit once its test has passed, so that this fails and not its teardown."""
         __tracebackhide__ = True
-        kit = item.stash.get(_KIT, None)
         try:
-            yield
-        except BaseException:
-            if kit is not None:
-                kit._check(may_raise=False)
-            raise
-        if kit is not None:
-            try:
+            if kit := item.stash.get(_KIT, None):
                 kit._check()
-            except AssertionError as error:
-                raise error.with_traceback(None) from None
+        except AssertionError as error:
+            raise error.with_traceback(None) from None
 
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> Generator[None, Any, None]:
         """Add them to the report, which also reaches the main process of pytest-xdist."""
-        report = yield
-        report.sections += [(_UNNOTICED, each) for each in self._logged]
+        if call.when == "call" and call.excinfo and (kit := item.stash.get(_KIT, None)):
+            kit._check(may_raise=False)  # they may be why it has failed
+        outcome = yield
+        outcome.get_result().sections.extend((_UNNOTICED, each) for each in self._logged)
         self._logged.clear()
-        return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Keep those of tests that have passed; the others are shown with their failures."""

@@ -5,6 +5,7 @@ import re
 import signal
 import subprocess
 import sys
+from typing import Any
 
 import httpx
 import pytest
@@ -86,7 +87,7 @@ def test_dev_runs_everything_follows_edits_and_ends_with_control_c(tmp_path):
 
 
 def test_workers_and_commands_log_in_as_their_application(tmp_path, certs, three_options):
-    files = {
+    files: dict[str, Any] = {
         "cacert": str(certs.certificate_file(AUTHORITY)),
         "cert": str(certs.certificate_file("ann")),
         "key": str(certs.key_file("ann")),

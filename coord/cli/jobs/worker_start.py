@@ -64,7 +64,7 @@ from coord.workers.worker.telemetry import WorkerCounters, WorkerLog, configure_
 from coord.workers.worker.worker import Worker
 
 SECONDS_MAX = LEASE_TTL_MS_MAX // 1000
-Beside = Callable[[Connection], AbstractAsyncContextManager[object]]
+Beside = Callable[[Connection, KeyLayout], AbstractAsyncContextManager[object]]
 GC_THRESHOLD = 20_000  # number of objects; a running job is about ten
 _UNITS = {"K": 1024, "M": 1024**2, "G": 1024**3}
 
@@ -505,8 +505,9 @@ async def _work(
         connection = own.or_else(pool.application.connection)
         if connection.home:
             os.environ["COORD_HOME"] = connection.home
+        places = _places(settings, pool, expect_space)
         if beside is not None:
-            await stack.enter_async_context(beside(connection))
+            await stack.enter_async_context(beside(connection, places))
         client, worker = early if early and connection == own else await connect(connection)
         queues = ", ".join(settings.queues)
         work = f"{settings.crew.slots} slots for {queues}" if queues else "only the steward"
@@ -515,7 +516,6 @@ async def _work(
         _rarely_collect()
         if warning := split_warning(connection, pool.application.connection):
             structlog.get_logger("workers").warning(warning)
-        places = _places(settings, pool, expect_space)
         takes_embedded_jobs = settings.queues and connection.endpoints is None
         file = pool.application.declared_in
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):

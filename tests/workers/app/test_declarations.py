@@ -91,7 +91,8 @@ class Deploy:
 
     async def register(self, name, release, function="sweep"):
         known = KnownFunctions(functions={function: Parameters()})
-        entry = {it.name: 0 for it in msgspec.structs.fields(WorkerEntry) if it.required}
+        required = (it.name for it in msgspec.structs.fields(WorkerEntry) if it.required)
+        entry: dict[str, object] = dict.fromkeys(required, 0)
         entry |= {"name": name, "host": "h", "version": "0.6.0", "queues": []}
         entry |= {"tags": release.tags, "functions": known.hash}
         await self.client.put(PLACES.workers + name.encode(), msgspec.json.encode(entry))

@@ -26,7 +26,7 @@ from coord.workers import (
 app = App()
 
 
-def look_up(item):
+def look_up(item: str) -> int:
     return {"coffee": 3}[item]
 
 
@@ -42,7 +42,7 @@ def order(flow: Flow, item: str) -> int:
 
 @app.job
 def misspelt(flow: Flow) -> int:
-    return lookup("tea")  # noqa: F821
+    return int(lookup("tea"))  # type: ignore[name-defined]  # noqa: F821
 
 
 @app.job
