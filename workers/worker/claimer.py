@@ -15,7 +15,7 @@ import structlog
 from attrs import frozen
 
 from coord.client.retrying import RETRY_S, pause_before_retry
-from coord.client.waiting_claim import Notice, open_claim
+from coord.client.waiting_claim import open_claim
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.limits import CLAIM_SOURCES_MAX
 from coord.protocol.model import KeyValue
@@ -290,10 +290,8 @@ class JobClaimer:
             self._most = min(CLAIM_MAX, 2 * self._most) if answer.replies else self._most
             if not self._is_open and self._settled is not None and not self._settled.done():
                 self._settled.set_result(None)
-        elif answer is Notice.WAITING:
+        else:
             self._on_drained()
-        elif self._is_open:
-            raise Unavailable("the member is too old for this worker; upgrade the members first")
 
     def _receive(self, reply: TxnReply) -> bool:
         """Pass on the jobs of an answer; return False if it has met only jobs it cannot claim."""

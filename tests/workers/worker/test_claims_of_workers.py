@@ -11,7 +11,8 @@ from coord.errors import MaybeDone
 from coord.protocol.requests import Claim, Compare, LeaseRevoke, Txn, TxnOp, TxnReply
 from coord.recipes.parts.claims import Claimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs import attempts
+from coord.workers.jobs.job import Backoff, Job, decode_job, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
@@ -154,15 +155,23 @@ async def test_a_job_cancelled_before_its_worker_died_is_not_started_again(
     assert (ending.state, ending.started_unix_ms) == (State.CANCELLED, 0)
 
 
+async def start_and_lose(store: JobStore) -> None:
+    """Claim the first job and record its start, as a worker with one slot that is then lost."""
+    at = store.places.queue("default")
+    async with store.client.session() as session:
+        (kv,) = await Claimer(store.client, session, at.ready, at.held_by("gone")).try_claim()
+        claimed = attempts.claimed(decode_job(kv.value) or Job(""), kv.claims)
+        job = attempts.started(claimed.job, kv.claims, claimed.attempt, in_company=False)
+        await store.client.put(kv.key, encode_job(job), ignore_lease=True)
+
+
 @in_loop
 async def test_a_job_whose_workers_were_lost_too_often_is_dead_and_never_started(
     app: str, store: JobStore
 ) -> None:
     job = await store.enqueue("default", Job("double", {"number": 1}, attempts_max=2))
-    at = store.places.queue("default")
     for _ in range(2):
-        async with store.client.session() as session:
-            await Claimer(store.client, session, at.ready, at.held_by("gone")).try_claim()
+        await start_and_lose(store)
     async with working(store.client, app):
         ending = await store.wait(job)
     assert (ending.state, ending.attempt) == (State.DEAD, 2)
@@ -174,9 +183,7 @@ async def test_an_attempt_lost_with_its_worker_counts_and_the_next_one_does_the_
     app: str, store: JobStore
 ) -> None:
     job = await store.enqueue("default", Job("double", {"number": 1}, attempts_max=2))
-    at = store.places.queue("default")
-    async with store.client.session() as session:
-        await Claimer(store.client, session, at.ready, at.held_by("gone")).try_claim()
+    await start_and_lose(store)
     async with working(store.client, app):
         ending = await store.wait(job)
     assert (ending.state, ending.attempt) == (State.DONE, 2)
@@ -190,7 +197,7 @@ async def test_a_job_not_started_in_time_is_not_started(app: str, store: JobStor
 
 
 @in_loop
-async def test_a_worker_that_lost_its_session_kills_its_jobs_and_starts_over(
+async def test_a_worker_that_lost_its_session_kills_the_job_that_another_has_claimed(
     app: str, cluster: LocalCluster, store: JobStore, tmp_path: Path
 ) -> None:
     args: dict[str, object] = {"started": str(tmp_path / "pid")}
@@ -198,11 +205,12 @@ async def test_a_worker_that_lost_its_session_kills_its_jobs_and_starts_over(
     async with working(store.client, app) as worker:
         await shows(store, "hanging")
         pid = int((tmp_path / "pid").read_text())
+        at, other = store.places.queue("default"), await store.client.grant(60_000)
         cluster.write(LeaseRevoke(cluster.sessions[0].lease))
+        cluster.write(Claim(at.ready, at.held_by("other"), other.lease))
         cluster.notice_lost_sessions()
         after = await ended(store, Job("noop"))
-        assert worker.tally.sessions_lost == 1
-        assert worker.tally.dead == 1
+        assert (worker.tally.sessions_lost, worker.tally.stale) == (1, 1)
     assert after.state is State.DONE
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
