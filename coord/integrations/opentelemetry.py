@@ -107,8 +107,8 @@ class OpenTelemetry(Hooks):
     @contextmanager
     def around_step(self, context: Context, step: RunningStep) -> Iterator[None]:
         """See Hooks."""
-        own = {"coord.step.name": step.name, "coord.step.attempt": context.attempt}
-        span = self._tracer.start_span(f"step {step.label}", attributes=own)  # type: ignore[arg-type]
+        own: Attributes = {"coord.step.name": step.name, "coord.step.attempt": context.attempt}
+        span = self._tracer.start_span(f"step {step.label}", attributes=own)
         with trace.use_span(span, True, record_exception=False, set_status_on_exception=False):
             try:
                 yield

@@ -13,7 +13,6 @@ from typing import (
     ParamSpec,
     TypeVar,
     Unpack,
-    cast,
     get_args,
     overload,
 )
@@ -112,6 +111,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         handles = await self._producer.enqueue_many_async(self._bounded(calls, concurrency))
         return [each async for each in self._producer.results_async(handles)]
 
+    @overload
     def repeat(
         self,
         round_: Callable[Concatenate["AsyncFlow", S, P], Awaited[S | Done[R]]],
@@ -119,15 +119,25 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         /,
         *args: P.args,
         **kwargs: P.kwargs,
-    ) -> Awaited[R]:
+    ) -> Awaited[R]: ...
+    @overload  # mypy does not infer None for R
+    def repeat(
+        self,
+        round_: Callable[Concatenate["AsyncFlow", S, P], Awaited[S | Done[None]]],
+        state: S,
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> Awaited[None]: ...
+    def repeat(self, round_: Callable[..., Any], state: Any, /, *args: Any, **kwargs: Any) -> Any:
         """See `Flow.repeat`; only for the function's own task, while no other one uses the flow."""
 
-        async def repeat(state: S) -> R:
+        async def repeat(state: Any) -> Any:
             rounds = Rounds(self._replay, self._strand(), round_, args, kwargs)
             state = await self._drive(rounds.begin(state))
             while not isinstance(returned := await round_(self, state, *args, **kwargs), Done):
                 state = await self._drive(rounds.save(returned))
-            return cast("R", returned.value)
+            return returned.value
 
         return PendingCall(repeat(state), self._replay.run)
 

@@ -109,10 +109,10 @@ class DryRun:
 
     def forecast(self, error: BaseException | None) -> Forecast:
         """Return what follows from the way in which the replay has ended."""
-        goes_on = error is None or isinstance(error, Checked | Snooze)
-        if record := self._suspension or (self._unreadable_signal() if error and goes_on else None):
+        goes_on = isinstance(error, Checked | Snooze)
+        if record := self._suspension or (self._unreadable_signal() if goes_on else None):
             found = Forecast("suspended", record.cause, record.note, record)
-        elif goes_on:
+        elif error is None or goes_on:
             found = Forecast("continues")
         else:
             found = Forecast("fails", f"it raises {type(error).__name__}", message_of(error))

@@ -107,6 +107,7 @@ class Flow(FlowBase[None, Winner]):
             self._producer.results(self._producer.enqueue_many(self._bounded(calls, concurrency)))
         )
 
+    @overload
     def repeat(
         self,
         round_: Callable[Concatenate["Flow", S, P], S | Done[R]],
@@ -114,7 +115,17 @@ class Flow(FlowBase[None, Winner]):
         /,
         *args: P.args,
         **kwargs: P.kwargs,
-    ) -> R:
+    ) -> R: ...
+    @overload  # mypy does not infer None for R
+    def repeat(
+        self,
+        round_: Callable[Concatenate["Flow", S, P], S | Done[None]],
+        state: S,
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None: ...
+    def repeat(self, round_: Callable[..., Any], state: Any, /, *args: Any, **kwargs: Any) -> Any:
         """Call `round_(flow, state, *args)` with the state that it has last returned, until Done.
 
         After each round, the state replaces the records of that round, so a replay starts at the
@@ -137,7 +148,7 @@ class Flow(FlowBase[None, Winner]):
         state = self._call(rounds.begin(state))
         while not isinstance(returned := round_(self, state, *args, **kwargs), Done):
             state = self._call(rounds.save(returned))
-        return cast("R", returned.value)
+        return returned.value
 
     @overload
     def loop(self, *, state: Any = None, kind: Any = None) -> Loop[int]: ...

@@ -1,6 +1,8 @@
 """What durable functions store stays readable, and their names and keys stay the same."""
 
 import hashlib
+import json
+from pathlib import Path
 
 import pydantic
 
@@ -9,7 +11,7 @@ from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
 from coord.workers.jobs.durable import FlowKeys, Mark, SentSignal, decode_signal, mark_of, marked
 from coord.workers.jobs.functions import Parameters
-from coord.workers.jobs.job import Job, JobId, decode_job, encode_job
+from coord.workers.jobs.job import Attempt, Job, JobId, decode_job, encode_job
 from coord.workers.jobs.keys import KeyLayout
 from tests.workers.flows.releases import Releases
 
@@ -86,3 +88,12 @@ def test_the_order_of_a_set_in_a_model_does_not_change_its_digest() -> None:
     one, other = (Order(weights=set(each)) for each in ([1.0, 9.0], [9.0, 1.0]))
     assert list(one.weights) != list(other.weights)
     assert digest_of(one) == digest_of(other) != b""
+
+
+def test_what_a_step_keeps_of_its_attempts() -> None:
+    golden = json.loads((Path(__file__).parents[2] / "golden/step-attempts-1.json").read_text())
+    record = Record(Kind.STEP, Status.FAILED, attempts=2, checkpoint="[3]", is_mistake=True)
+    job = Job("f", failed_step=Attempt(2, "OSError", ended_unix_ms=9))
+    assert decode_record(bytes.fromhex(golden["record"])) == record
+    assert decode_job(golden["job"].encode()) == job
+    assert (encode_record(record).hex(), encode_job(job).decode()) == (*golden.values(),)

@@ -6,7 +6,7 @@ forgets all loops that have begun since it did, which is how they nest.
 """
 
 from types import CodeType, FrameType
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 from attrs import define
@@ -25,9 +25,11 @@ from coord.workers.flows.replay.run import Checked, Run
 from coord.workers.flows.source import callers, calling_frame, is_result_dropped, short_hash
 from coord.workers.flows.steps import BadValue
 from coord.workers.jobs.durable import RECORDS
+from coord.workers.jobs.stored_fields import Since
 
 OPENING_CALLS = 8
-OWN_CLASSES: Any = TypeVar("OWN_CLASSES")  # as a type, it keeps the classes of any value
+T = TypeVar("T")
+OWN_CLASSES: Any = T  # as a type, a TypeVar keeps the classes of any value
 _UNTYPED = (type(None), bool, int, float, str, bytes, list, tuple, dict)
 
 
@@ -46,7 +48,7 @@ class Progress(msgspec.Struct, array_like=True):
     items: bytes = b""
     opening: list[bytes] = []
     following: bytes = b""
-    is_saved_early: bool = False
+    is_saved_early: Annotated[bool, Since(2)] = False
 
 
 @define(eq=False)
