@@ -1,5 +1,6 @@
 """Messages for TLS errors that say how to fix them."""
 
+import re
 import ssl
 
 _NOT_SIGNED = "its certificate is not signed by an authority trusted here"
@@ -38,7 +39,8 @@ def fault_of(error: ssl.SSLError) -> str:
     """Return a message for the end of a connection."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return _NOT_ACCEPTED.get(error.verify_code, f"its certificate: {error.verify_message}")
-    reason = error.reason or str(error)
+    # For a reason that is newer than Python's table, only the text has it: "[SSL] why (_ssl.c:1)".
+    reason = error.reason or re.sub(r"^\[\w+\] | \(_ssl\.c:\d+\)$", "", str(error))
     if reason in _REASONS:
         return _REASONS[reason]
     for name, words in _ALERTS.items():
