@@ -115,15 +115,13 @@ def test_a_missing_function_is_named(monkeypatch, path):
 
 
 def test_the_integrations_use_no_other_private_name():
-    own, used = {name for line in PRIVATE for name in line.split()}, set()
+    listed, used = {name for line in PRIVATE for name in line.split()}, set[str]()
     for file in (each for folder in INTEGRATIONS for each in (ROOT / folder).rglob("*.py")):
         for node in ast.walk(ast.parse(file.read_text())):
             match node:
-                case ast.Attribute(attr=name, ctx=ast.Load()) | ast.alias(name=name):
+                case ast.Attribute(attr=name) | ast.alias(name=name) if re.match("_[a-z]", name):
                     used.add(name)
-                case ast.Attribute(attr=name) | ast.Name(id=name, ctx=ast.Store()):
-                    own.add(name)
-                case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
-                    own.add(name)
-    of_coord = {"_client", "_portal"}
-    assert {name for name in used - own - of_coord if re.match("_[a-z]", name)} == set()
+    files = [*(ROOT / "workers").rglob("*.py"), *(ROOT / "coord").rglob("*.py")]
+    source = "\n".join(each.read_text() for each in files)
+    own = {*re.findall(r"def (_\w+)", source), *re.findall(r"\b(_\w+)(?:,|: | = )", source)}
+    assert used - listed - own == set()
