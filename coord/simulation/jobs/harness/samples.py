@@ -2,8 +2,8 @@
 
 import msgspec
 
-from coord.client import ops
 from coord.protocol.requests import MemberStatus, StatusReply
+from coord.recipes.parts.line import lease_name
 from coord.testing.local import LocalClient
 from coord.version import VERSION
 from coord.workers.jobs.job import Job
@@ -28,7 +28,8 @@ async def on_the_roll(client: LocalClient, worker: WorkerEntry) -> None:
 
 async def in_office(client: LocalClient, name: str = "w") -> None:
     """Create a steward."""
-    await client.txn(success=[ops.put(KeyLayout().steward + b"1", name)])
+    lease = (await client.grant(ttl=3600)).lease
+    await client.put(KeyLayout().steward + lease_name(lease), name, lease=lease)
 
 
 async def ready(store: JobStore, name: str = "f", queue: str = "q", waited_ms: int = 0) -> None:
