@@ -7,12 +7,12 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import pause_before_retry as pause_before_retry
+from coord.client.retrying import until_answered
 from coord.client.tasks import first_of as first_of
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind
-from coord.recipes.errors import StillHeld, StorageUnavailable, session_lost
+from coord.recipes.errors import StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 
@@ -21,13 +21,9 @@ T = TypeVar("T")
 
 async def through_outages(session: KeptLease, attempt: Callable[[], Awaitable[T]]) -> T:
     """Await `attempt()`. Under a patient session, repeat it until the cluster answers."""
-    while True:
-        try:
-            return await attempt()
-        except Unavailable as error:
-            if not getattr(session, "patient", False) or isinstance(error, StorageUnavailable):
-                raise
-            await pause_before_retry(error)
+    if not getattr(session, "patient", False):
+        return await attempt()
+    return await until_answered(attempt, on=Unavailable)
 
 
 async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:

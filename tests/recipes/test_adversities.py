@@ -376,8 +376,9 @@ def test_every_public_recipe_has_a_row() -> None:
         is_value = isinstance(found, type) and issubclass(found, Exception | Enum | msgspec.Struct)
         return not (is_value or attrs.has(found))
 
+    names = vars(coord.recipes)["__all__"]
     without_a_cluster = {"BlobStore", "WallTimer", "divide", "rolled_up"}
-    public = {name for name in coord.recipes.__all__ if is_recipe(getattr(coord.recipes, name))}
+    public = {name for name in names if is_recipe(getattr(coord.recipes, name))}
     assert public - without_a_cluster == COVERED
 
 
