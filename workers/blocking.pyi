@@ -490,6 +490,7 @@ class ScheduleStore:
         again: bool = ...,
         removed: Collection[str] | None = ...,
         idempotency_key: str | None = ...,
+        stage: str = ...,
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
     def plan_backfill(
@@ -503,6 +504,8 @@ class ScheduleStore:
         params: Mapping[str, object] | None = ...,
         again: bool = ...,
         removed: Collection[str] | None = ...,
+        stage: str = ...,
+        outdated: bool = ...,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
     def start_backfill(
@@ -520,6 +523,8 @@ class ScheduleStore:
         again: bool = ...,
         removed: Collection[str] | None = ...,
         warn: Callable[[str], object] | None = ...,
+        stage: str = ...,
+        outdated: bool = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
     def backfill(
@@ -558,9 +563,21 @@ class ScheduleStore:
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting."""
     def intervals(
-        self, name: str, first: Day | None = ..., last: Day | None = ..., *, holes: bool = ...
+        self,
+        name: str,
+        first: Day | None = ...,
+        last: Day | None = ...,
+        *,
+        holes: bool = ...,
+        outdated: bool = ...,
     ) -> tuple[IntervalRecord, ...]:
         """Return a record for each interval of a schedule, whether it has had a run or not."""
+    def signal(self, name: str, signal: str, due: Day, message: str = ..., by: str = ...) -> None:
+        """Give a signal to the runs of one day, whether they have started or not."""
+    def mark_done(
+        self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...
+    ) -> tuple[datetime, ...]:
+        """Let failed and missing due times count as done; what waits for them goes on."""
     def new_firings(self, name: str) -> Iterator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
     def standing(self, name: str) -> StartedId | None:

@@ -29,7 +29,6 @@ NOT_STORED = (
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
 REWRITTEN = (Job, Schedule, ScheduleState, Backfill, Run, GateState)
-NOT_YET = (Run,)
 
 
 def is_stored(path):
@@ -88,7 +87,7 @@ def test_a_field_without_a_level_is_found():
     assert without_level([("G", Grown), ("N", New)], {"G.old"}) == ["G.forgotten", "G.too_new"]
 
 
-@pytest.mark.parametrize("record", [each for each in REWRITTEN if each not in NOT_YET])
+@pytest.mark.parametrize("record", REWRITTEN)
 def test_all_parts_of_a_rewritten_record_keep_or_refuse_unknown_fields(record):
     parts = structs_in(record)
     assert [each for each in parts if not each.__struct_config__.forbid_unknown_fields] == []

@@ -6,6 +6,8 @@ Names are imported on first use.
 
 gate, conditions  what a gate is, and what it can wait for
 evaluation        evaluates a condition at one revision
+windows, counts   ended jobs since the last opening, also for stages
+run_reads         the runs of a schedule that a stage waits for
 doubts            warnings about a condition that may never hold
 store             `GateStore`, for programs
 chore             the steward opens and closes the gates
@@ -19,7 +21,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.errors": "UnknownGate",
         "coord.workers.gates.conditions": (
             "AllOf AnyOf Arrived Drained JobExists JobThere NoneDead PipelineDone QueueSize Signal "
-            "Time Waited"
+            "Time Waited all_done"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",

@@ -13,6 +13,7 @@ from coord.workers.gates.conditions import QueueSize as QueueSize
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Time as Time
 from coord.workers.gates.conditions import Waited as Waited
+from coord.workers.gates.conditions import all_done as all_done
 from coord.workers.gates.gate import Gate as Gate
 from coord.workers.gates.gate import GateState as GateState
 from coord.workers.gates.store import GateStore as GateStore

@@ -22,7 +22,8 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.gates.batch_news import BatchNews, Listener
 from coord.workers.gates.condition_reads import is_job_of
-from coord.workers.gates.conditions import Arrived, duration_text, leaves, timeout_ms
+from coord.workers.gates.conditions import Arrived, duration_text, timeout_ms
+from coord.workers.gates.counts import fold_for_ever, has_succeeded
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
 from coord.workers.gates.gate import Gate, GateEvent, GateKeys, GateState, decode, encode
 from coord.workers.gates.released import (
@@ -65,7 +66,7 @@ class GateChore:
             try:
                 for kv in list(gates.keys.values()):
                     keepers.take(kv)
-                await self._follow(gates, keepers)
+                await first_of(self._follow(gates, keepers), fold_for_ever(term))
             finally:
                 await keepers.close()
 
@@ -208,11 +209,10 @@ class Keeper:
         revision = self.gates.revision
         keys = watched(self._places, self.gate)
         follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
-        if self.gate.rearm == "empty":
-            follows += [pass_released(self.term, self.gate.queue)]
-        elif awaited := [leaf for leaf in leaves(self.gate.condition) if isinstance(leaf, Arrived)]:
-            passing = pass_released(self.term, self.gate.queue)
-            follows += [self._follow_awaited(awaited, revision), passing]
+        if awaited := self.gate.awaited:
+            follows.append(self._follow_awaited(awaited, revision))
+        if awaited or self.gate.rearm == "empty":
+            follows.append(pass_released(self.term, self.gate.queue))
         await first_of(self._maintain(), *follows)
 
     async def _follow_awaited(self, awaited: list[Arrived], revision: int) -> None:
@@ -302,6 +302,9 @@ class Keeper:
         self, kv: KeyValue, state: GateState, reading: GateReading, now_unix_ms: int
     ) -> None:
         """Open or close a batch gate, so that the jobs of a stage or of a call stay together."""
+        if state.first or (reading.arrived and reading.verdict.holds and not state.is_prepared):
+            await self._prepare_batch(kv, state, reading, now_unix_ms)
+            return
         term = self.term
         filling = await read_filling(term.client, term.places, self.gate.queue, reading.revision)
         is_due = state.is_split or (reading.verdict.holds and not state.is_open_to_all)
@@ -316,6 +319,17 @@ class Keeper:
         elif state.is_split and not filling.has_calls:
             whole = encode(msgspec.structs.replace(state, is_split=False))
             await term.client.txn(self._guards(kv), [ops.put(kv.key, whole)])
+
+    async def _prepare_batch(
+        self, kv: KeyValue, state: GateState, reading: GateReading, now_unix_ms: int
+    ) -> None:
+        """Let the awaited jobs of the next batch pass alone, once the last batch has ended."""
+        if state.is_open:
+            after = await self._after_closing(state, reading, now_unix_ms)
+        else:
+            after = await self._after_arrival(state, reading, now_unix_ms)
+        if after is not None:
+            await self._change(kv, after, reading)
 
     async def _hold_back_calls(self, now_unix_ms: int, *, is_waiting: bool) -> None:
         """Let no call begin while the gate waits for some, which could overlap without end."""
@@ -338,7 +352,12 @@ class Keeper:
         self.first.update(JobId.parse(job).item.encode() for job in first)
         found = [await find(site, JobId.parse(job)) for job in first]
         states = {job.state for job in found if job is not None}
-        if gone := [name for name, job in zip(first, found, strict=True) if job is None]:
+        gone = [name for name, job in zip(first, found, strict=True) if job is None]
+        for name in list(gone) if state.first else ():
+            if await has_succeeded(client, self.term.places, JobId.parse(name)):
+                gone.remove(name)
+                states.add(State.DONE)
+        if gone:
             why = f"{gone[0]} was deleted or has kept no result, so its success is not known"
             failed = GateState(False, now_unix_ms, (why,), openings=state.openings, has_failed=True)
             return failed if state.first else None
@@ -347,6 +366,9 @@ class Keeper:
         if not state.first:
             return msgspec.structs.replace(state, first=first, by=reading.verdict.evidence())
         if states == {State.DONE}:
+            self.first.clear()
+            if self.gate.rearm == "empty":
+                return msgspec.structs.replace(state, first=(), is_prepared=True)
             return GateState(True, now_unix_ms, state.by, openings=state.openings + 1)
         return None
 
@@ -362,8 +384,15 @@ class Keeper:
             openings = state.openings + 1
             revision = reading.revision if batches and not self.gate.admit_late else 0
             return GateState(True, now_unix_ms, by, openings=openings, batch_revision=revision)
+        return await self._after_closing(state, reading, now_unix_ms)
+
+    async def _after_closing(
+        self, state: GateState, reading: GateReading, now_unix_ms: int
+    ) -> GateState | None:
+        """Return the state of an open gate that is to close; otherwise None."""
         if not state.is_open or await self._stays_open(state, reading):
             return None
+        batches = self.gate.rearm == "empty"
         emptied = "no job of its queue waits for it" if reading.ready else "its queue is empty"
         by = (emptied if batches else "its condition does not hold any more",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
@@ -402,18 +431,27 @@ class Keeper:
                 EventType.GATE_FAILED, gate.name, unix_ms=after.since_unix_ms, cause=after.by[0]
             )
             steps.append(emit(places.space, event))
-        elif after.is_open or after.first:
+        elif after.first:
             guards += reading.guards
+        elif after.is_open:
+            guards += reading.guards
+            if uses_signals:
+                guards, steps = [*guards, *reading.counted.compare], [*steps, *reading.counted.ops]
             if after.batch_revision and uses_signals:
                 signals = places.signals(gate.name)
                 guards.append(unchanged_since(signals, reading.revision))
                 steps.append(ops.delete(signals, prefix=True))
-        elif gate.rearm == "empty" and not after.batch_revision:
+        elif gate.rearm == "empty" and not after.batch_revision and _was_open(kv):
             guards += nothing_arrived(places.space, gate.queue, reading.revision)
             steps.append(ops.delete(places.signals(gate.name), prefix=True))
         steps += await forgetting(self.term.client, places, gate.name)
         # A refusal needs no handling: either a watch reports the change, or the term is over.
         await self.term.client.txn(guards, steps)
+
+
+def _was_open(kv: KeyValue) -> bool:
+    state = decode(kv.value, GateState)
+    return state is not None and state.is_open
 
 
 # --- operations that the keepers share with GateStore ---------------------------------------------
@@ -422,12 +460,13 @@ class Keeper:
 def changing(places: GateKeys, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
     """Return the operations that change the state of a gate and its queue, and record the event."""
     what = "opened" if after.is_open else "released first" if after.first else after.word
+    what = "prepared" if after.is_prepared else what
     steps: list[TxnOp] = [
         ops.put(places.state(gate.name), encode(after)),
         noting(places, gate.name, GateEvent(after.since_unix_ms, what, after.by, user)),
     ]
     # Writing the key makes all read again what is released, which the end of a batch leaves as is.
-    if gate.queue and (after.is_open or not after.batch_revision):
+    if gate.queue and (after.is_open or gate.awaited or not after.batch_revision):
         shut = places.shut(gate)
         steps.append(ops.delete(shut) if after.is_open_to_all else ops.put(shut, gate.note))
     if gate.admit_late and after.is_open:  # nothing else shows calls that the queue has a gate

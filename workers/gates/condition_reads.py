@@ -37,9 +37,10 @@ from coord.workers.gates.conditions import (
     duration_text,
     time_text,
 )
-from coord.workers.gates.run_reads import RunHistory
+from coord.workers.gates.run_reads import RuleVersions, RunHistory
+from coord.workers.gates.run_states import due_of, run_state
 from coord.workers.jobs.filling import filling_read
-from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job
+from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
 from coord.workers.jobs.run_info import RunInfo
@@ -59,6 +60,7 @@ class Observation:
         impossible: those that cannot hold any more, whatever happens.
         guards: the conditions that the drained queues among them are still drained.
         arrived: the jobs that make an `Arrived` among them hold.
+        blocking: for a `RunDone`, the key of an outcome without which it cannot hold.
     """
 
     states: Mapping[Leaf, LeafState]
@@ -67,6 +69,7 @@ class Observation:
     impossible: frozenset[Leaf] = field(factory=frozenset)
     guards: tuple[Compare, ...] = ()
     arrived: tuple[str, ...] = ()
+    blocking: Mapping[Leaf, bytes] = field(factory=dict)
 
 
 async def observe(
@@ -78,12 +81,15 @@ async def observe(
     *,
     run: RunInfo | None = None,
     absent: set[Arrived] | None = None,
+    arrived_after: int = 0,
+    rules: RuleVersions | None = None,
 ) -> tuple[Observation, Sequence[TxnOpReply]]:
     """Read leaves in one round trip, and one more for each `Waited` on a queue with jobs.
 
     With the `run` that waits, the runs of other schedules take a few more. An `Arrived` without
     a unique key reads its whole queue, unless it is in `absent`. It is put there if that finds
-    nothing; the caller takes it out when such a job is written.
+    nothing; the caller takes it out when such a job is written. Only jobs enqueued after the
+    revision `arrived_after` count for it.
 
     Returns:
         The leaves, and the replies to the reads `beside`, all at one revision.
@@ -94,6 +100,7 @@ async def observe(
         replies = iter(reply.replies[len(beside) :])
         reader = _Reader(client, places, reply.revision, now_unix_ms, run)
         reader.absent = set() if absent is None else absent
+        reader.arrived_after, reader.rules = arrived_after, rules or reader.rules
         with UntilCompacted():
             states: dict[Leaf, LeafState] = {
                 leaf: await reader.state(leaf, [next(replies) for _ in own])
@@ -215,6 +222,9 @@ class _Reader:
         run: RunInfo | None,
     ) -> None:
         self.absent: set[Arrived] = set()
+        self.arrived_after = 0
+        self.rules = RuleVersions(client, places)
+        self._blocking: dict[Leaf, bytes] = {}
         self._run = run
         self._arrived: dict[str, None] = {}
         self._client = client
@@ -230,7 +240,13 @@ class _Reader:
         wake = min((at for at in self._wakes_unix_ms if at > self._now_unix_ms), default=None)
         impossible = frozenset(self._impossible)
         return Observation(
-            states, self._revision, wake, impossible, tuple(self._guards), tuple(self._arrived)
+            states,
+            self._revision,
+            wake,
+            impossible,
+            tuple(self._guards),
+            tuple(self._arrived),
+            self._blocking,
         )
 
     async def state(self, leaf: StoreLeaf, replies: Sequence[TxnOpReply]) -> LeafState:
@@ -275,10 +291,13 @@ class _Reader:
             finally:
                 if job:  # also after an error
                     self.absent.discard(leaf)
-        if not job.startswith(f"{leaf.queue}:"):
+        if not job.startswith(f"{leaf.queue}:") or not self._is_new(job.partition(":")[2]):
             return LeafState(0, 1)
         self._arrived[job] = None
         return LeafState(1, 1, by=job)
+
+    def _is_new(self, item: str) -> bool:
+        return enqueued_revision(item.encode()) > self.arrived_after
 
     async def _job_of(self, leaf: Arrived) -> str:
         """Return a job of the function that has not ended; "" if there is none."""
@@ -289,7 +308,9 @@ class _Reader:
                 read = ops.get(start, range_end=end, limit=PAGE_JOBS, revision=revision)
                 reply = await self._client.txn(success=[read])
                 (page,), revision = range_replies(reply), revision or reply.revision
-                for kv in (kv for kv in page.kvs if is_job_of(leaf, kv)):
+                for kv in (
+                    kv for kv in page.kvs if self._is_new(_id_of(kv)) and is_job_of(leaf, kv)
+                ):
                     return f"{leaf.queue}:{_id_of(kv)}"
                 start = ops.key_after(page.kvs[-1].key) if page.more else b""
         return ""
@@ -297,20 +318,17 @@ class _Reader:
     async def _run_done(self, leaf: RunDone) -> LeafState:
         if self._run is None:
             return LeafState(0, 1, by="this pipeline has no due time")
-        history = RunHistory(self._client, self._places, self._run, leaf.schedule)
-        if (other := await history.of_same_day()) is None:
-            return LeafState(0, 1, by=f"it has no run for {self._run}")
-        outcome = await history.outcome(other)
-        title, state = history.title(other), str(outcome.state)
-        if leaf.stage and (stages := await history.stage_states(other)) is not None:
-            if leaf.stage not in stages:
-                self._impossible.add(leaf)
-                return LeafState(0, 1, by=f"{title} has only the stages {', '.join(stages)}")
-            title, state = f"that stage of {title}", stages[leaf.stage]
-        if state in ("failed", "cancelled", "expired") and leaf.if_failed == "fail":
+        awaited = await self._history(leaf.schedule).awaited(self._run, leaf.stage)
+        state, is_lost = run_state(leaf, self._run, awaited)
+        if is_lost:
             self._impossible.add(leaf)
-        error = f": {outcome.error}" if outcome.error and state != "done" else ""
-        return LeafState(int(state in ("done", "skipped")), 1, by=f"{title} is {state}{error}")
+        running = [each.run for each in awaited or () if each.state == "running" and each.run]
+        if running and not leaf.stage and leaf.if_failed == "wait":
+            self._blocking[leaf] = self._places.run_outcome(leaf.schedule, running[-1].number)
+        return state
+
+    def _history(self, schedule: str) -> RunHistory:
+        return RunHistory(self._client, self._places, schedule, self.rules)
 
     async def _done_in_time(self, leaf: PipelineDone, newest: KeyValue | None) -> LeafState | None:
         """Return the state by due times, if both pipelines have schedules; otherwise None."""
@@ -318,12 +336,13 @@ class _Reader:
             return None
         if is_pipeline_id(leaf.pipeline) or not (schedule := _outcome(newest).schedule):
             return None
-        history = RunHistory(self._client, self._places, self._run, schedule)
-        if (other := await history.within(leaf.within_ms)) is None:
+        history = self._history(schedule)
+        if (other := await history.within(self._run.due_unix_ms, leaf.within_ms)) is None:
             return LeafState(0, 1, by=f"it has no run for {self._run}")
         outcome = await history.outcome(other)
         holds = outcome.state == "done" if leaf.well else outcome.state != "running"
-        text = f"{history.title(other)}, {other.job_id}, is {outcome.state}"
+        due = due_of(self._run, other.firing.due_unix_ms)
+        text = f"its run of {due}, {other.job_id}, is {outcome.state}"
         return LeafState(int(holds), 1, outcome.ended_unix_ms if holds else 0, text)
 
     def _drained(self, leaf: Drained, counts: Sequence[int]) -> LeafState:

@@ -73,9 +73,10 @@ def triggers(places: KeyLayout, leaf: StoreLeaf, *, ceasing: bool = False) -> li
         case Arrived(unique=unique):
             # The keeper of the gate follows the jobs of the queue itself.
             return [Trigger((places.unique(unique),))] if unique else []
-        case RunDone(schedule, stage):
-            ends = [places.run_outcomes(schedule), *([places.live_pipelines] if stage else [])]
-            return [Trigger((prefix,)) for prefix in ends]
+        case RunDone(schedule):
+            edits = places.schedules + b"history/" + schedule.encode() + b"/"
+            prefixes = (places.run_outcomes(schedule), places.firings(schedule), edits)
+            return [Trigger((prefix,)) for prefix in prefixes]
         case Waited():
             # While any job waits, the reader knows a time at which to read again.
             return [Trigger(counted_prefixes(places, leaf), 0 if ceasing else 1)]
@@ -88,8 +89,8 @@ def triggers(places: KeyLayout, leaf: StoreLeaf, *, ceasing: bool = False) -> li
             ended_runs = places.ended_pipelines
             return [Trigger((ended_runs,), key=ended_runs + pipeline.encode())]
         case PipelineDone(name):
-            prefixes = (places.ended_pipelines, *([places.live_pipelines] if ceasing else []))
-            return [Trigger((prefix,), value_prefix=run_prefix(name)) for prefix in prefixes]
+            runs = (places.ended_pipelines, *([places.live_pipelines] if ceasing else []))
+            return [Trigger((prefix,), value_prefix=run_prefix(name)) for prefix in runs]
 
 
 class ConditionWatches:

@@ -57,7 +57,8 @@ class QueueSize(msgspec.Struct, frozen=True, tag="queue", forbid_unknown_fields=
 
     "ready" counts every job that waits for its turn, including parked ones; "claimable" leaves the
     parked ones out, except for a gate of that queue, which itself keeps them parked.
-    The other places are the states of jobs.
+    The other places are the states of jobs. In a schedule's run, and in a gate that rearms, "done"
+    counts the successes since the last opening, and "dead" the jobs that have died since then.
     """
 
     queue: str
@@ -91,7 +92,7 @@ class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=
 
 
 class NoneDead(msgspec.Struct, frozen=True, tag="none_dead", forbid_unknown_fields=True):
-    """A queue has no dead job."""
+    """A queue has no dead job; in a run or a gate that rearms, none since the last opening."""
 
     queue: str
 
@@ -115,11 +116,13 @@ class Arrived(
 class RunDone(
     msgspec.Struct, frozen=True, tag="run", omit_defaults=True, forbid_unknown_fields=True
 ):
-    """The run of another schedule for the same day has succeeded.
+    """The runs of a schedule that the waiting run covers have succeeded.
+
+    These are its due times within the interval of the waiting run, or without any, the last one
+    before. Between two schedules with one run a day, it is that of the same day.
 
     Attributes:
-        schedule: its name. If it is due several times a day, the run counts whose interval contains
-            the due time of the waiting one.
+        schedule: its name. For the own schedule, it means the previous due time.
         stage: the only stage of its pipeline that must have succeeded or been skipped; "" for all.
         if_failed: whether the stage waits for a repair of a run that has failed, or fails too.
     """
@@ -242,7 +245,7 @@ def condition_text(condition: Condition) -> str:  # noqa: C901 - one case for ea
             return f"a {what} has arrived in queue {queue}"
         case RunDone(schedule, stage):
             part = f"stage {stage} of " if stage else ""
-            return f"{part}schedule {schedule} has succeeded for the same day"
+            return f"{part}schedule {schedule} has succeeded for this run"
         case PipelineDone(pipeline, well, within_ms):
             within = f" within the last {duration_text(within_ms)}" if within_ms else ""
             return f"pipeline {pipeline} has ended{' well' if well else ''}{within}"
@@ -323,10 +326,31 @@ def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
     found: tuple[Leaf, ...] = leaves(condition)
     for leaf in found:
         if not isinstance(leaf, allowed):
-            raise _wrong(what, f"{condition_text(leaf)!r} has no meaning here")
+            raise _wrong(what, f"{condition_text(leaf)!r} has no meaning here; {_instead(leaf)}")
         _check_leaf(what, leaf)
     for drained in (leaf for leaf in found if isinstance(leaf, Drained)):
         _check_drained(what, condition, drained)
+
+
+def _instead(leaf: Leaf) -> str:
+    """Return what to write for a leaf that only gates, or only stages, can have."""
+    match leaf:
+        case Arrived(queue):
+            return (
+                f'wait for that job with QueueSize("{queue}", 1, "done") in a queue of its own, or '
+                "give Arrived to a Gate of the queue"
+            )
+        case RunDone():
+            return "a gate has no due time, so write PipelineDone(name, within=...)"
+        case RunTime():
+            return "a gate has no due time, so write Time(...), or let a schedule give a Signal"
+        case _:
+            return "a gate has no stages, so write PipelineDone(name), or let a stage give a Signal"
+
+
+def all_done(queue: str, at_least: int = 1) -> AllOf:
+    """Return the condition that jobs have come into a queue, and all of them have succeeded."""
+    return AllOf((QueueSize(queue, at_least, "done"), Drained(queue), NoneDead(queue)))
 
 
 def refuse_seconds(what: str, condition: Condition | None) -> None:

@@ -44,10 +44,13 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import Gate, GateKeys, GateState
+from coord.workers.gates.gate_windows import count_for_gate, read_window
 from coord.workers.gates.released import held_back
+from coord.workers.gates.windows import counted_keys, counted_leaves
 from coord.workers.jobs.filling import CallKeys, read_filling
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.transitions import NO_MOVE, Move
 
 EXPLAINED_JOBS_MAX = 1_000  # waiting jobs that are read only to show an exact count
 
@@ -67,6 +70,7 @@ class GateReading:
         guards: conditions for the transaction that opens the gate.
         arrived: the awaited jobs that have arrived.
         lost: why the condition can never hold any more; () if it can.
+        counted: the step that counts anew from here, for the transaction that opens the gate.
     """
 
     verdict: Evaluation
@@ -77,6 +81,7 @@ class GateReading:
     guards: tuple[Compare, ...] = ()
     arrived: tuple[str, ...] = ()
     lost: tuple[str, ...] = ()
+    counted: Move = NO_MOVE
 
 
 async def read_gate(
@@ -93,7 +98,7 @@ async def read_gate(
 
     With its state, a batch gate is not opened by jobs that it does not hold back. They are
     read only if the condition holds with them, or if at most `exact_up_to` jobs wait.
-    For `absent`, see `observe`.
+    Only the steward gives `absent`; see `observe`.
     """
     gate = _as_evaluated(gate)
     while True:
@@ -127,8 +132,19 @@ async def _read_gate(
     wanted = [*store_leaves(gate.condition), *(own if gate.queue else ())]
     names = signal_names_of(gate.condition)
     reads = [ops.get(places.signals(gate.name) + name.encode()) for name in names]
-    found, replies = await observe(client, places.space, wanted, now_unix_ms, reads, absent=absent)
-    states = dict(found.states)
+    window = await read_window(client, places, gate, gate_state, is_steward=absent is not None)
+    after = window.mark.revision if window else 0
+    found, replies = await observe(
+        client, places.space, wanted, now_unix_ms, reads, absent=absent, arrived_after=after
+    )
+    states, guards, counted = dict(found.states), found.guards, NO_MOVE
+    if window is not None and gate_state is not None:
+        since, counted = await count_for_gate(
+            client, places, gate, gate_state, window, found.revision
+        )
+        states, guards = states | dict(since.states), (*guards, *since.guards)
+    if gate_state is not None and gate_state.is_prepared:
+        states |= dict.fromkeys(gate.awaited, LeafState(1, 1, by="and has succeeded"))
     for name, kv in zip(names, map(only, replies), strict=True):
         states[Signal(name)] = signal_state(None if kv is None else decode_given(kv.value))
 
@@ -162,9 +178,10 @@ async def _read_gate(
         found.revision,
         parked,
         wake_unix_ms,
-        found.guards,
+        guards,
         found.arrived,
         tuple(sorted(lost)) if is_lost else (),
+        counted,
     )
 
 
@@ -221,6 +238,8 @@ def watched(places: GateKeys, gate: Gate) -> dict[bytes, bool]:
     """
     own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
     marks = [CallKeys(places.space, gate.queue).calls] if own else []
+    if gate.rearm != "never":
+        marks += (counted_keys(places.space, leaf) for leaf in counted_leaves(gate.condition))
     return dict.fromkeys(marks, True) | {
         prefix: True
         for leaf in (*store_leaves(_as_evaluated(gate).condition), *own)

@@ -3,11 +3,12 @@
 gate/now/NAME/spec           its definition                               value: Gate
 gate/now/NAME/state          closed or open, since when, why              value: GateState
 gate/now/NAME/signal/SIGNAL  a signal given to it                         value: Given
+gate/now/NAME/mark           how far it has counted, if it rearms         value: Mark
 gate/history/NAME/SEQ        its history, oldest event first              value: Note
 queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed to new jobs
 """
 
-from typing import Any, Literal, TypeVar, cast, get_args
+from typing import Annotated, Any, Literal, TypeVar, cast, get_args
 
 import msgspec
 from attrs import frozen
@@ -34,6 +35,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.checks import TIME_MS_MAX, check_types, check_whole
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.stored_fields import Since
 from coord.workers.jobs.unknown_fields import Rewritten, decode_as
 
 ALLOWED = (*(each for each in get_args(StoreLeaf) if each is not RunDone), Signal, Time)
@@ -71,6 +73,11 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     def __post_init__(self) -> None:
         as_seconds(self, "timeout")
 
+    @property
+    def awaited(self) -> list[Arrived]:
+        """The leaves about jobs that must come first."""
+        return [leaf for leaf in leaves(self.condition) if isinstance(leaf, Arrived)]
+
 
 class GateState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a gate.
@@ -88,6 +95,7 @@ class GateState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
             until a user opens it, or lets it wait anew by closing or redefining it.
         is_split: whether it has opened for a part of a call of `enqueue_many` that waits for room.
             The rest belongs to the same batch, and is released without the condition.
+        is_prepared: whether the jobs that come `first` have succeeded, and the batch is to come.
     """
 
     is_open: bool
@@ -99,6 +107,7 @@ class GateState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     first: tuple[str, ...] = ()
     has_failed: bool = False
     is_split: bool = False
+    is_prepared: Annotated[bool, Since(2)] = False
 
     @property
     def is_open_to_all(self) -> bool:
@@ -155,8 +164,10 @@ def check_gate(gate: Gate) -> None:
         detail = f"{what}: timeout needs rearm 'never'; Waited limits the wait of a batch"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     for leaf in leaves(gate.condition):
-        if isinstance(leaf, Arrived) and (leaf.queue, gate.rearm) != (gate.queue, "never"):
-            detail = f"{what}: Arrived needs a gate of queue {leaf.queue}, with rearm 'never'"
+        if isinstance(leaf, Arrived) and (leaf.queue != gate.queue or gate.rearm == "unmet"):
+            detail = (
+                f"{what}: Arrived needs a gate of queue {leaf.queue}, with rearm 'never' or 'empty'"
+            )
             raise error_from(ErrorCode.INVALID_OPTION, detail)
     if len(gate.note) > NOTE_CHARS_MAX:
         detail = f"{what}: a note of {len(gate.note)} characters; {NOTE_CHARS_MAX} are allowed"
@@ -185,6 +196,10 @@ class GateKeys:
     def state(self, name: str) -> bytes:
         """Return the key of a gate's state."""
         return self.gate(name) + b"state"
+
+    def mark(self, name: str) -> bytes:
+        """Return the key that says how far a gate has counted; see `windows`."""
+        return self.gate(name) + b"mark"
 
     def signals(self, name: str) -> bytes:
         """Return the prefix of the signals given to a gate."""

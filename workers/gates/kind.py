@@ -11,6 +11,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.gates.chore import forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import leaves, signal_names_of
+from coord.workers.gates.counts import counting
 from coord.workers.gates.doubts import doubts
 from coord.workers.gates.gate import (
     Gate,
@@ -21,6 +22,7 @@ from coord.workers.gates.gate import (
     decode,
     encode,
 )
+from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.filling import CallKeys
 from coord.workers.jobs.format_level import FormatLevel
@@ -82,12 +84,25 @@ class GateKind(Kind[Gate]):
             ]
         else:
             await check_pipelines_exist(self._client, places.space, leaves(new.condition))
-            await FormatLevel(self._client, places.space).check(new)
+            steps += await self._counting(new)
+            steps += [] if old else [ops.delete(places.mark(name))]  # written during a removal
             for doubt in await doubts(self._client, places.space, new.condition):
                 log.warning("gate %s: %s", name, doubt)
             steps += await self._defining(old, decode(kv.value, GateState) if kv else None, new, by)
         unchanged = ops.modified(places.state(name), "==", kv.mod_revision if kv else 0)
         return Move((unchanged,), tuple(steps))
+
+    async def _counting(self, gate: Gate) -> list[TxnOp]:
+        """Check a gate against the format level, and return the operations that count for it."""
+        levels = FormatLevel(self._client, self._places.space)
+        await levels.check(gate)
+        if gate.rearm == "never":
+            return []
+        queues = success_queues(counted_leaves(gate.condition))
+        if gate.awaited:
+            await levels.require(2, "a gate with Arrived that rearms")
+            queues = sorted({*queues, gate.queue})
+        return counting(self._places.space, queues)
 
     async def _defining(
         self, old: Gate | None, before: GateState | None, gate: Gate, by: str

@@ -57,12 +57,13 @@ class Release:
     @classmethod
     def of(cls, gate: Gate, state: GateState) -> "Release":
         """Return what a gate has released."""
+        first = tuple(b"/" + JobId.parse(job).item.encode() for job in state.first)
         if gate.rearm != "empty":
-            return cls(first=tuple(b"/" + JobId.parse(job).item.encode() for job in state.first))
-        return cls(state.batch_revision, not gate.hold_returned and state.openings > 0)
+            return cls(first=first)
+        return cls(state.batch_revision, not gate.hold_returned and state.openings > 0, first)
 
     def covers(self, kv: KeyValue, job: Job) -> bool:
-        """Tell whether a job in line with the key `kv` passes."""
+        """Tell whether a job in line with the key `kv` passes; jobs that come first do alone."""
         if self.first:
             return kv.key.endswith(self.first)
         return self.covers_returned(kv, job) or in_line_since(kv, job) <= self.batch_revision

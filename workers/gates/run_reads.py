@@ -1,58 +1,204 @@
-"""Finds the run of another schedule that belongs to a due time, in that schedule's history.
+"""Reads the runs of a schedule that another run waits for, in that schedule's history.
 
-The history outlasts the pipelines, so a backfill of last month finds the runs of last month.
+The history outlasts the pipelines, and that of an awaited schedule is long, so a backfill of last
+month finds the runs of last month. `awaited_dues` decides which due times count.
 """
 
 from collections.abc import Sequence
 from typing import TypeVar
 
 import msgspec
+from attrs import frozen
 
 from coord.client import ops
-from coord.recipes.parts.decoding import UNREADABLE
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.intervals import Fired, last_runs, read_fired
+from coord.recipes.parts.paging import Pages, ask, read_keys
+from coord.workers.gates.awaited_dues import DAY_MS_MAX, DUES_MAX, awaited_dues
+from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.intervals import PAGE_RUNS, Fired, decode_fired, last_runs, read_fired
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.run_info import RunInfo, RunOutcome, due_text, local_time
+from coord.workers.jobs.run_info import RunInfo, RunOutcome
+from coord.workers.jobs.unknown_fields import decode_as
+from coord.workers.steward.bulk_reads import read_neighbours
+from coord.workers.timetable.rules import Rule
+from coord.workers.timetable.timeline import RuleVersion, Timeline
 
+FIRST_PAGE_RUNS = 8  # most runs wait for the last few
+PAGE_EDITS = 16
 T = TypeVar("T")
-DAY_MS_MIN = 22 * 3_600_000  # a night is shorter when the clocks go forward
 
 
 class _Stage(msgspec.Struct, frozen=True):
     state: str = "waiting"
+    since_unix_ms: int = 0
 
 
 class _Stages(msgspec.Struct, frozen=True):
     stages: dict[str, _Stage]
 
 
-class RunHistory:
-    """Reads the runs of a schedule for a run that waits for them."""
+class _Schedule(msgspec.Struct, frozen=True):
+    rule: Rule
+    overlap: str = ""
 
-    def __init__(self, client: KeyStore, places: KeyLayout, own: RunInfo, schedule: str) -> None:
+
+class _Edit(msgspec.Struct, frozen=True):
+    schedule: _Schedule | None
+    at_unix_ms: int = 0
+
+
+@frozen
+class AwaitedRun:
+    """A due time that a run waits for.
+
+    Attributes:
+        due_unix_ms: the due time.
+        state: that of its last run, or of the awaited stage. Without a run, "coming" if the
+            schedule may yet start one, "missing" if it has gone on, "early" if it did not exist,
+            and "unknown" if its history no longer tells.
+        run: that run.
+        error: why it did not succeed.
+        revision: when its outcome was stored; 0 if it has none.
+        stage_unix_ms: since when the awaited stage has its state; 0 if that is not known.
+        stages: the stages that it has, if the awaited one is not among them.
+    """
+
+    due_unix_ms: int
+    state: str
+    run: Fired | None = None
+    error: str = ""
+    revision: int = 0
+    stage_unix_ms: int = 0
+    stages: tuple[str, ...] = ()
+
+    @property
+    def is_done(self) -> bool:
+        """Whether nothing of it is awaited any more."""
+        return self.state in ("done", "skipped")
+
+
+class RuleVersions:
+    """The rules that schedules have had. Their edits may be large, so each is read only once."""
+
+    def __init__(self, client: KeyStore, places: KeyLayout) -> None:
+        self._client = client
+        self._places = places
+        self._known: dict[str, tuple[int, list[RuleVersion]]] = {}
+
+    async def of(self, schedule: str) -> list[RuleVersion]:
+        """Return those of a schedule, oldest first; none if it has never existed."""
+        prefix = self._places.schedules + b"history/" + schedule.encode() + b"/"
+        newest = ops.get(prefix, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND)
+        last = await ask(self._client, newest)
+        revision = kv.mod_revision if (kv := only(last)) else 0
+        if schedule not in self._known or self._known[schedule][0] != revision:
+            self._known[schedule] = (
+                revision,
+                [
+                    RuleVersion(
+                        edit.schedule.rule, edit.at_unix_ms, edit.schedule.overlap == "queue_all"
+                    )
+                    async for page in Pages(self._client, prefix, limit=PAGE_EDITS)
+                    for kv in page.kvs
+                    if (edit := decode_as(kv.value, _Edit)) and edit.schedule
+                ],
+            )
+        return self._known[schedule][1]
+
+
+class RunHistory:
+    """Reads the runs of one schedule, for one moment."""
+
+    def __init__(
+        self, client: KeyStore, places: KeyLayout, schedule: str, rules: RuleVersions
+    ) -> None:
         self._schedule = schedule
         self._client = client
         self._places = places
-        self._own = own
+        self._rules = rules
+        self._prefix = places.firings(schedule)
+        self._newest_first: list[Fired] = []
+        self._pages = Pages(
+            client,
+            self._prefix,
+            limit=FIRST_PAGE_RUNS,
+            most=PAGE_RUNS,
+            sort_order=SortOrder.DESCEND,
+        )
 
-    async def of_same_day(self) -> Fired | None:
-        """Return the run of the own day; if there are several, the one that covers the due time."""
-        own = self._own
+    async def awaited(self, own: RunInfo, stage: str = "") -> list[AwaitedRun] | None:
+        """Return what a run waits for, up to DUES_MAX + 1; None if there is no such schedule."""
+        if not (versions := await self._rules.of(self._schedule)):
+            return None
+        kv = only(await self._client.get(self._prefix, prefix=True, limit=1))
+        oldest = [fired] if kv and (fired := decode_fired(self._prefix, kv)) else []
+        is_own = own.schedule == self._schedule
+        by_rules = awaited_dues(own, Timeline(versions[-1].rule, versions, oldest), is_own=is_own)
+        firings = await self._fired_since(min(own.previous_unix_ms, *by_rules, UNIX_MS_MAX))
+        timeline = Timeline(versions[-1].rule, versions, [*oldest, *firings])
+        dues = awaited_dues(own, timeline, is_own=is_own)
+        created_unix_ms = versions[0].at_unix_ms
+        forgotten = max((it.firing.fired_unix_ms for it in oldest if it.number > 1), default=0)
+        decided = max(
+            (it.firing.due_unix_ms for it in firings if not it.firing.is_requested), default=0
+        )
 
-        def belongs(run: Fired) -> bool:
-            if run.firing.due_unix_ms - _start(run) < DAY_MS_MIN:
-                return _start(run) < own.due_unix_ms <= run.firing.due_unix_ms
-            return local_time(run.firing.due_unix_ms, own.zone).date() == own.day
+        def without_run(due: int) -> AwaitedRun:
+            if due < created_unix_ms:
+                return AwaitedRun(due, "early")
+            state = "unknown" if due < forgotten else "missing" if due < decided else "coming"
+            return AwaitedRun(due, state)
 
-        return next(filter(belongs, reversed(await self._runs())), None)
+        last = last_runs(firings)
+        runs = await self._read([last[due] for due in dues if due in last], stage)
+        found = [runs.get(due) or without_run(due) for due in dues]
+        # What was due before the schedule existed is awaited only by a backfill of that time.
+        since_creation = [each for each in found if each.state != "early"]
+        is_backfill = own.due_unix_ms < created_unix_ms
+        return since_creation if is_own or (since_creation and not is_backfill) else found
 
-    async def within(self, within_ms: int) -> Fired | None:
+    async def created_unix_ms(self) -> int:
+        """Return when the schedule was first set; 0 if that is not known."""
+        return next((each.at_unix_ms for each in await self._rules.of(self._schedule)), 0)
+
+    async def _fired_since(self, unix_ms: int) -> list[Fired]:
+        """Return all runs that may be for a time or a later one, oldest first."""
+        known = self._newest_first
+        while not known or known[-1].firing.fired_unix_ms >= unix_ms - DAY_MS_MAX:
+            if (page := await anext(self._pages, None)) is None:
+                break
+            known += filter(None, (decode_fired(self._prefix, kv) for kv in page.kvs))
+        return known[::-1]
+
+    async def _read(self, runs: Sequence[Fired], stage: str) -> dict[int, AwaitedRun]:
+        found: dict[int, AwaitedRun] = {}
+        for first in range(0, min(len(runs), DUES_MAX), PAGE_RUNS):
+            page = runs[first : first + PAGE_RUNS]
+            keys = [self._places.run_outcome(self._schedule, each.number) for each in page]
+            outcomes = await read_neighbours(self._client, keys)
+            pipelines = await self._pipelines(page) if stage else [None] * len(page)
+            for run, kv, stages in zip(page, outcomes, pipelines, strict=True):
+                found[run.firing.due_unix_ms] = _awaited(run, kv, stage, stages)
+        return found
+
+    async def _pipelines(self, runs: Sequence[Fired]) -> list[_Stages | None]:
+        prefixes = (self._places.live_pipelines, self._places.ended_pipelines)
+        keys = [at + run.job_id.encode() for run in runs for at in prefixes]
+        kvs = await read_keys(self._client, keys)
+        both = zip(kvs[::2], kvs[1::2], strict=True)
+        return [
+            decode_as(kv.value, _Stages) if (kv := live or ended) else None for live, ended in both
+        ]
+
+    async def within(self, own_unix_ms: int, within_ms: int) -> Fired | None:
         """Return the run that the own one would have waited for, had all runs succeeded.
 
         That is the last one due before it, unless that was over too long ago; then it is the next.
         """
-        own_unix_ms, runs = self._own.due_unix_ms, await self._runs()
+        every = last_runs(await read_fired(self._client, self._places, self._schedule)).values()
+        runs = [run for run in every if run.firing.previous_unix_ms is not None]
         earlier = [run for run in runs if run.firing.due_unix_ms <= own_unix_ms]
         following = next((run for run in runs if run.firing.due_unix_ms > own_unix_ms), None)
         if following is not None:
@@ -75,34 +221,23 @@ class RunHistory:
 
     async def outcome(self, run: Fired) -> RunOutcome:
         """Return how a run has ended; its state is "running" if it has not."""
-        kv = only(await self._client.get(self._places.run_outcome(self._schedule, run.number)))
-        try:
-            return msgspec.json.decode(kv.value, type=RunOutcome) if kv else RunOutcome("running")
-        except UNREADABLE:
-            return RunOutcome("unknown")
+        key = self._places.run_outcome(self._schedule, run.number)
+        return _outcome(only(await self._client.get(key)))
 
-    async def stage_states(self, run: Fired) -> dict[str, str] | None:
-        """Return the states of the stages of a run; None if it has no pipeline, or no longer."""
-        prefixes = (self._places.live_pipelines, self._places.ended_pipelines)
-        reply = await self._client.txn(
-            success=[ops.get(at + run.job_id.encode()) for at in prefixes]
-        )
-        if (kv := next(filter(None, map(only, reply.replies)), None)) is None:
-            return None
-        try:
-            found = msgspec.json.decode(kv.value, type=_Stages)
-        except UNREADABLE:
-            return None
-        return {name: stage.state for name, stage in found.stages.items()}
 
-    def title(self, run: Fired) -> str:
-        """Return a run for people."""
-        return f"its run of {due_text(local_time(run.firing.due_unix_ms, self._own.zone))}"
+def _outcome(kv: KeyValue | None) -> RunOutcome:
+    if kv is None:
+        return RunOutcome("running")
+    return decode_as(kv.value, RunOutcome) or RunOutcome("unknown")
 
-    async def _runs(self) -> Sequence[Fired]:
-        """Return the last run of each due time whose interval is known, by due time."""
-        runs = last_runs(await read_fired(self._client, self._places, self._schedule)).values()
-        return [run for run in runs if run.firing.previous_unix_ms is not None]
+
+def _awaited(run: Fired, kv: KeyValue | None, stage: str, pipeline: _Stages | None) -> AwaitedRun:
+    outcome, due, revision = _outcome(kv), run.firing.due_unix_ms, kv.mod_revision if kv else 0
+    if pipeline is None:
+        return AwaitedRun(due, outcome.state, run, outcome.error, revision)
+    if (at := pipeline.stages.get(stage)) is None:
+        return AwaitedRun(due, "missing", run, stages=tuple(pipeline.stages))
+    return AwaitedRun(due, at.state, run, outcome.error, revision, at.since_unix_ms)
 
 
 def _start(run: Fired) -> int:
@@ -114,17 +249,8 @@ async def read_schedule_as(
 ) -> T | None:
     """Return those fields of a schedule that `kind` has; None if it is missing or unreadable."""
     kv = only(await client.get(_spec_key(places, name)))
-    return None if kv is None else _decoded(kv.value, kind)
+    return None if kv is None else decode_as(kv.value, kind)
 
 
 def _spec_key(places: KeyLayout, name: str) -> bytes:
     return places.schedules + b"spec/" + name.encode()
-
-
-def _decoded(value: bytes, kind: type[T]) -> T | None:
-    try:
-        if value[:1] == b"{":
-            return msgspec.json.decode(value, type=kind)
-        return msgspec.msgpack.decode(value, type=kind)
-    except UNREADABLE:
-        return None

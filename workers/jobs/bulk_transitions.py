@@ -7,6 +7,7 @@ the limits are not in the rows. The operation then moves all of its jobs or none
 
 from collections.abc import Iterator, Sequence
 
+from coord.client import ops
 from coord.protocol.expansion import rows_done
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
@@ -70,7 +71,10 @@ def end_many(
     records: Sequence[bytes],
     lease: int,
 ) -> Bulk:
-    """Return `end_held` for each claimed key; without a lease, the records are not kept."""
+    """Return `end_held` for each claimed key; without a lease, the records are not kept.
+
+    Rows do not count successes, so send it as `unless_counted`.
+    """
     at, stem = places.queue(queue), f"{queue}:".encode()
     columns = [Column(at.held_by(worker), delete=True), Column(places.cancels + stem, delete=True)]
     if lease:
@@ -80,11 +84,21 @@ def end_many(
     return _with_entries(places, rows, limits, [Column(b"/admitted/" + stem, delete=True)])
 
 
+def unless_counted(places: KeyLayout, queue: str, op: Bulk) -> Bulk:
+    """Return an `end_many` that moves no job if a condition counts the successes of its queue."""
+    return Txn((ops.missing(places.success_total(queue)),), (op,))
+
+
 def moved(op: Bulk, reply: Reply) -> list[bool]:
     """Tell for each job of an operation whether it has moved. One that has not may do so alone."""
     if isinstance(op, ForEach):
         return rows_done(op, reply)
     assert isinstance(reply, TxnReply)
+    if len(op.success) == 1:  # see `unless_counted`
+        (rows,) = op.success
+        assert isinstance(rows, Bulk)
+        count = rows.rows if isinstance(rows, ForEach) else len(rows.compare)
+        return moved(rows, reply.replies[0]) if reply.succeeded else [False] * count
     return [reply.succeeded] * len(op.compare)
 
 

@@ -7,7 +7,7 @@ the list of holes and the conditions that wait for another schedule all read it 
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -16,11 +16,15 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
+from coord.workers.jobs.stored_fields import Since
 from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 
 PAGE_RUNS = 256
+KEPT_RUNS_MAX = 10_000  # in a history; so many has that of a schedule that stages wait for
+KEPT_MS = 400 * DAY_MS  # what stages have counted, and the signals to a day
+NO_PIPELINE = "0" * 20  # in place of the id of a run, for a due time that was marked as done
 StartedId: TypeAlias = JobId | Any
 """A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
 
@@ -46,6 +50,9 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         continues: the failed pipeline that its run continues, instead of starting a new one.
         removed: for that retry, the stages whose output clean-ups have deleted; None if not said.
         replaces: a failed pipeline without recorded steps, which a retry may yet give some.
+        without_steps: whether the pipeline that it continues had no recorded steps.
+        stage: the only stage that runs; "" for all. Unless it `continues` the last run of its due
+            time, it says nothing about that due time.
     """
 
     due_unix_ms: int
@@ -56,6 +63,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     continues: str = ""
     removed: tuple[str, ...] | None = None
     replaces: str = ""
+    without_steps: Annotated[bool, Since(2)] = False
+    stage: Annotated[str, Since(2)] = ""
 
     @property
     def is_requested(self) -> bool:
@@ -66,6 +75,11 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     def is_for_now(self) -> bool:
         """Whether its run was requested without a due time, and so stands for none."""
         return self.cause is Cause.RUN and self.previous_unix_ms is None
+
+    @property
+    def is_decisive(self) -> bool:
+        """Whether its run, if it is the last one, gives its due time its state."""
+        return not self.is_for_now and not (self.stage and not self.continues)
 
     @property
     def is_for_the_past(self) -> bool:
@@ -113,5 +127,5 @@ async def read_fired(
 
 def last_runs(firings: Iterable[Fired]) -> dict[int, Fired]:
     """Return the run that counts for each due time, in their order: the one started last."""
-    last = {each.firing.due_unix_ms: each for each in firings if not each.firing.is_for_now}
+    last = {each.firing.due_unix_ms: each for each in firings if each.firing.is_decisive}
     return dict(sorted(last.items()))

@@ -42,6 +42,11 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
     group/@run/SCHEDULE/N      how a run of a schedule has ended          value: RunOutcome
     group/@run/SCHEDULE/N/steps   whether durable functions have recorded steps in that run
+    group/@run/SCHEDULE/stages    written whenever a stage of one of its runs ends
+    group/@awaited/SCHEDULE    a stage waits for its runs, so it keeps a long history
+    group/@count/total/Q       a condition counts the queue's successes; how many are not below
+    group/@count/done/Q/SEQ    a recent success in such a queue           value: item, Unix ms
+    group/@opening/SCHEDULE/   what the stages of its runs have counted; see `gates.windows`
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: Act
@@ -256,6 +261,30 @@ class KeyLayout:
     def run_steps(self, schedule: str, number: int) -> bytes:
         """Return the key that tells whether durable functions have recorded steps in a run."""
         return self.run_outcome(schedule, number) + b"/steps"
+
+    def stage_ends(self, schedule: str) -> bytes:
+        """Return the key that is written when a stage of a run ends; it is among the outcomes."""
+        return self.run_outcomes(schedule) + b"stages"
+
+    def awaited_schedule(self, schedule: str) -> bytes:
+        """Return the key which tells that stages wait for the runs of a schedule."""
+        return self.groups + b"@awaited/" + schedule.encode()
+
+    def openings(self, schedule: str) -> bytes:
+        """Return the prefix of what the stages of a schedule's runs have counted."""
+        return self.groups + b"@opening/" + schedule.encode() + b"/"
+
+    def day_signals(self, schedule: str) -> bytes:
+        """Return the prefix of the signals to the runs of a schedule, by day or due time."""
+        return self.pipelines + b"signal/" + schedule.encode() + b"/"
+
+    def success_total(self, queue: str = "") -> bytes:
+        """Return the key that lets the successes of a queue be counted; the prefix for ""."""
+        return self.groups + b"@count/total/" + queue.encode()
+
+    def successes(self, queue: str = "") -> bytes:
+        """Return the prefix of the recent successes of such a queue, or for "" of all."""
+        return self.groups + b"@count/done/" + (queue.encode() + b"/" if queue else b"")
 
     def limit(self, name: str) -> bytes:
         """Return the prefix of one limit."""

@@ -63,6 +63,9 @@ class Move:
         return Txn(self.compare, self.ops, otherwise)
 
 
+NO_MOVE = Move((), ())
+
+
 class DueKind(Enum):
     """What to do at the time of the entry.
 
@@ -580,6 +583,10 @@ def end_steps(
         steps.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
     if ending.state is not State.DONE:  # workers add that of a success, only if it is wanted
         steps.append(emit_job_end(places, job_id, job, ending))
+    else:
+        is_counted, successes = _counting(places, job_id.queue)
+        entry = Put(successes, b"%s %d" % (item, ending.ended_unix_ms), sequence=True)
+        steps.append(Txn(is_counted, (entry,)))
     if job.headers:
         steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:
@@ -589,6 +596,12 @@ def end_steps(
     if job.unique and not job.unique_until_unix_ms:
         steps.append(ops.delete(places.unique(job.unique) + name))
     return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps
+
+
+@lru_cache(maxsize=1024)
+def _counting(places: KeyLayout, queue: str) -> tuple[tuple[Compare, ...], bytes]:
+    """Return the condition that a queue's successes are counted, and where; see `gates.counts`."""
+    return (ops.exists(places.success_total(queue)),), places.successes(queue)
 
 
 def _end_in_group(

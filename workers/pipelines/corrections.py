@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.names import NAME_CHARS_MAX
 from coord.workers.pipelines.run import Run, StageState, encode
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.start import SPEC_BYTES_MAX, first_run
@@ -56,6 +57,27 @@ def _work(stage: Stage, codecs: Codecs | None) -> object:
     source = stage.for_each or stage.collect
     bare = source and replace(source, call=JobTemplate(""))
     return calls, bare, stage.inputs, stage.id_arg, set(stage.awaits), stage.when, stage.skip_if
+
+
+def only_stage(pipeline: Pipeline, name: str) -> Pipeline:
+    """Return a pipeline that runs one stage of another by itself.
+
+    Raises:
+        Refused: there is no such stage, or it takes data from other stages.
+    """
+    names = [each.name for each in pipeline.stages]
+    if name not in names:
+        raise Refused(f"pipeline {pipeline.name} has no stage {name!r}, but {', '.join(names)}")
+    stage = pipeline.stage(name)
+    if stage.added_args or stage.for_each or stage.collect or stage.feeds or name in pipeline.fed:
+        raise Refused(
+            f"stage {name} exchanges data with other stages, so it runs alone only for a due time "
+            "that has succeeded and whose pipeline is still kept"
+        )
+    alone = replace(stage, after=(), when="success", removes=None)
+    if alone.needs:
+        alone = replace(alone, gate=None, gate_timeout=0, on_timeout="fail")
+    return replace(pipeline, name=f"{pipeline.name}.{name}"[-NAME_CHARS_MAX:], stages=(alone,))
 
 
 def with_stage_of(old: Pipeline, new: Pipeline, name: str) -> Pipeline:

@@ -13,11 +13,10 @@ from attrs import field, frozen
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
-from coord.workers.gates.condition_reads import observe
 from coord.workers.gates.conditions import (
     Evaluation,
+    Signal,
     Size,
     decode_given,
     signal_names_of,
@@ -34,6 +33,7 @@ from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
+from coord.workers.pipelines.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import STOPPED
 from coord.workers.pipelines.tally import EMPTY
@@ -153,6 +153,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
             yield f"  because {at.cause}"
         for text in at.opened_by if at.state is not StageState.WAITING else ():
             yield f"  it opened because {text}"
+        yield from (f"  {text}" for text in at.given_up)
         if at.when != "success":
             yield f"  it runs {_WHEN[at.when]}"
         for job, state in list(self.failed.items())[:FAILED_TOLD]:
@@ -309,17 +310,14 @@ async def _facts(
     counts: Mapping[str, Counts],
     run: Run,
 ) -> _CountedFacts:
-    reads = [ops.get(places.signal(pipeline, name)) for name in spec.signal_names]
+    kvs = await read_keys(site.client, [places.signal(pipeline, it) for it in spec.signal_names])
+    given = {
+        it: decode_given(kv.value) for it, kv in zip(spec.signal_names, kvs, strict=True) if kv
+    }
     now_unix_ms = site.timer.now_unix_ms()
-    found, replies = await observe(
-        site.client, site.places, spec.store_leaves, now_unix_ms, reads, run=run.info
-    )
-    given = {}
-    for name, answer in zip(spec.signal_names, replies, strict=True):
-        kv = only(answer)
-        if kv is not None:
-            given[name] = decode_given(kv.value)
-    observed = dict.fromkeys(counts, found)
+    waiting = [each for each in spec.stages if run.stages[each.name].state is StageState.WAITING]
+    gates = RunGates(site.client, site.places, is_steward=False)
+    observed = await gates.read(run, [it for it in waiting if needs_reading(it, run)], now_unix_ms)
     return _CountedFacts(lambda _: EMPTY, given, None, now_unix_ms, counts, observed=observed)
 
 
@@ -333,6 +331,7 @@ def _stage(
     counts = facts.counts[stage.name]
     at = run.stages[stage.name]
     waits = at.state is StageState.WAITING and run.state not in RUN_ENDED
+    of_day = found.states if (found := facts.observed.get(stage.name)) else {}
     return StageExplanation(
         name=stage.name,
         run=at,
@@ -341,7 +340,9 @@ def _stage(
         failed={job: state.value for job, state in counts.failed.items()},
         waits_for=verdict(stage, run, facts) if waits else None,
         signals=tuple(
-            each for each in signal_names_of(stage.gate) if waits and each not in facts.signals
+            each
+            for each in signal_names_of(stage.gate)
+            if waits and each not in facts.signals and Signal(each) not in of_day
         ),
         unrun=unrun,
         failures=counts.failures,

@@ -22,11 +22,19 @@ from coord.workers.pipelines.repair import carry_out
 from coord.workers.pipelines.results import failures
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
-from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, RunState, StageState, decode_run
+from coord.workers.pipelines.run import (
+    STAGE_ENDED_WELL,
+    Run,
+    RunState,
+    StageState,
+    decode_run,
+    encode_run,
+)
 from coord.workers.pipelines.run_steps import check_not_replaced
 from coord.workers.pipelines.stage_jobs import removing, reviving
 
 PAGE_RUNS = 64
+GIVEN_UP_NAMED = 10  # in a stage; the activity log has all
 JOINING_MS = 5_000  # so long, further jobs join a repair of their stage without a plan of their own
 
 log = logging.getLogger("coord.workers")
@@ -88,6 +96,7 @@ async def _prepared(
 
 async def give_up(site: Site, job_id: JobId, reason: str) -> None:
     """Let a failed job count as skipped; see `PipelineStore.give_up`."""
+    await site.levels.require(2, "giving up a job")
     pipeline, stage = await _skip(site, job_id, reason)
     for _ in range(TRIES_MAX):
         _, run = await _run(site, pipeline)
@@ -119,8 +128,16 @@ async def _skip(site: Site, job_id: JobId, reason: str) -> tuple[str, str]:
         skipped = JobOutcome(
             State.DONE, ending.name, ended_unix_ms=site.timer.now_unix_ms(), skipped=reason
         )
-        guards = [ops.modified(ended.key, "==", ended.mod_revision)]
-        steps: list[TxnOp] = [ops.put(ended.key, encode_ending(skipped))]
+        at, run = await _run(site, family[0])
+        if at is None or run is None:
+            raise Refused(f"the pipeline of job {job_id} was deleted; nothing was done")
+        texts = (*run.stages[family[1]].given_up, f"job {job_id} was {reason}")[-GIVEN_UP_NAMED:]
+        run = run.with_stage(family[1], replace(run.stages[family[1]], given_up=texts))
+        guards = [ops.modified(each.key, "==", each.mod_revision) for each in (ended, at)]
+        steps: list[TxnOp] = [
+            ops.put(ended.key, encode_ending(skipped)),
+            ops.put(at.key, encode_run(run)),
+        ]
         if kept and not await forget_stopped(site.client, places, [kept.key], guards):
             continue
         if kv := kv or kept:

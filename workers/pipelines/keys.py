@@ -9,6 +9,7 @@
     pipeline/live/ID/cancel        a request to cancel all its stages, with the reason
     pipeline/live/ID/soft-cancel   the same, except for stages with when="always"
     pipeline/live/ID/signal/NAME   a signal for its gates                         value: Given
+    pipeline/signal/SCHEDULE/DAY/NAME   one for the runs of a day or due time     value: Given
     pipeline/stop/ID/STAGE/JOB     tells workers that it stops, with the cause; see `stops`
     pipeline/ended/ID              how it ended                                   value: Run
     pipeline/failed/SCHEDULE/MS/ID it has failed, and no later run of its due time has succeeded

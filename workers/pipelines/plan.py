@@ -49,6 +49,7 @@ from coord.workers.pipelines.run import (
     StageRun,
     StageState,
 )
+from coord.workers.pipelines.run_gates import needs_reading
 from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
 from coord.workers.pipelines.stops import failure_cause
 from coord.workers.pipelines.tally import Tally
@@ -242,13 +243,13 @@ def _state(leaf: Leaf, stage: Stage, run: Run, facts: Facts) -> LeafState:
             return LeafState(int(ended), 1, found.since_unix_ms if ended else 0)
         case Size():
             return LeafState(facts.size(leaf), leaf.at_least)
-        case Signal(name):
-            return signal_state(facts.signals.get(name))
+        case Signal(name) if name in facts.signals:
+            return signal_state(facts.signals[name])
         case Time():
             return time_state(leaf, facts.now_unix_ms)
         case _:
             observed = facts.observed.get(stage.name)
-            return LeafState(0, 1) if observed is None else observed.states[leaf]
+            return (observed.states if observed else {}).get(leaf, LeafState(0, 1))
 
 
 def _waits(run: Run, stage: Stage) -> bool:
@@ -331,7 +332,7 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
             after = _run_stage(stage, before, run, facts)
         elif are_jobs_stopping:
             continue  # what cleans up after a failure must not overlap with the stopped jobs
-        elif _is_held_back(spec, stage, run):
+        elif _is_held_back(spec, stage, run) or _is_unread(stage, run, facts):
             continue
         else:
             after = _open_stage(stage, before, run, facts)
@@ -348,6 +349,13 @@ def _is_held_back(spec: Pipeline, stage: Stage, run: Run) -> bool:
         return True
     earlier = spec.suppliers(stage) if run.retries else ()
     return any(run.stages[name].state not in STAGE_ENDED for name in earlier)
+
+
+def _is_unread(stage: Stage, run: Run, facts: Facts) -> bool:
+    """Tell whether a stage must not open yet, because its opening has to be recorded."""
+    is_recorded = bool(run.schedule and store_leaves(stage.gate)) and _waits(run, stage)
+    is_due = is_recorded and all(run.stages[it].state in _endings(stage) for it in stage.awaits)
+    return is_due and stage.name not in facts.observed
 
 
 def _end(run: Run, facts: Facts) -> Run:
@@ -447,7 +455,7 @@ def _timed_out(
     stage: Stage, run: Run, facts: Facts, found: Evaluation
 ) -> tuple[StageState, str] | None:
     """Return how a stage ends that has waited too long for its gate, and why."""
-    is_read = stage.name in facts.observed or not store_leaves(stage.gate)
+    is_read = stage.name in facts.observed or not needs_reading(stage, run)
     if not is_read or not 0 < _gate_closes_unix_ms(stage, run) <= facts.now_unix_ms:
         return None
     waited = exact_text(timeout_ms(stage.gate_timeout))

@@ -10,19 +10,17 @@ from coord.workers.interfaces import user_of
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.transitions import Move
+from coord.workers.jobs.transitions import NO_MOVE, Move
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import StageState
 from coord.workers.pipelines.unique_keys import stages_holding_keys
 
-_NOTHING = Move((), ())
-
 log = logging.getLogger("coord.workers")
 
 
 async def carry_out(
-    site: Site, retry: PreparedRetry, *, overlap: bool, beside: Move = _NOTHING
+    site: Site, retry: PreparedRetry, *, overlap: bool, beside: Move = NO_MOVE
 ) -> bool:
     """Let a pipeline go on, together with another step; return False if either has changed.
 

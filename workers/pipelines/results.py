@@ -13,7 +13,7 @@ import msgspec
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import Pages
+from coord.recipes.parts.paging import Pages, ask
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.failures import decode_failure
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_ending
@@ -120,7 +120,7 @@ async def _lines(client: KeyStore, prefix: bytes) -> list[bytes]:
     """Return a prefix for each queue and priority that has endings; each is in order by itself."""
     lines: list[bytes] = []
     start, end = prefix, ops.prefix_end(prefix)
-    while kv := only(await client.get(start, range_end=end, limit=1, keys_only=True)):
+    while kv := only(await ask(client, ops.get(start, range_end=end, limit=1, keys_only=True))):
         lines.append(max(prefix, kv.key[:-_NUMBER_CHARS]))
         start = max(ops.prefix_end(lines[-1]), ops.key_after(kv.key))
     return lines

@@ -222,7 +222,7 @@ def retried(
             is_cleared = each.action == "redo" or at.state is StageState.CLEARING
             state = StageState.CLEARING if is_cleared else StageState.WAITING
             at = replace(at, state=state, cursor=Cursor(), released=0, reviving=False, passes=())
-            at = replace(at, opened_unix_ms=0, opened_by=())
+            at = replace(at, opened_unix_ms=0, opened_by=(), given_up=())
         if each.action != "keep":
             at = replace(at, since_unix_ms=now_unix_ms, rounds=0, cause="", is_announced=False)
         stages[each.stage] = replace(at, when=new.when, last_round=new.last_round)

@@ -15,6 +15,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
 from coord.workers.jobs.stored_fields import Since
+from coord.workers.jobs.unknown_fields import Decoder, Rewritten
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
 Calls = tuple[JobTemplate, ...]
@@ -48,7 +49,7 @@ STAGE_ENDED = STAGE_ENDED_WELL | {StageState.FAILED, StageState.CANCELLED}
 RUN_ENDED = frozenset({RunState.DONE, RunState.FAILED, RunState.CANCELLED})
 
 
-class Cursor(msgspec.Struct, frozen=True, omit_defaults=True):
+class Cursor(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """Which jobs of a stage are enqueued: the pages up to `page`, and `item` jobs of the next."""
 
     page: str = ""
@@ -67,7 +68,7 @@ class OptionChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_declared: bool = False
 
 
-class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
+class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The progress of a stage.
 
     Attributes:
@@ -89,6 +90,7 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
         passes: the revisions at which the stage whose results it takes one by one was repaired.
             The results between two of them are enqueued after all earlier ones.
         changes: the options that repairs have changed, oldest first.
+        given_up: the last few jobs that people have given up, with their reasons.
         is_announced: whether an event has told of its failure.
 
     A stage that is waiting although it has opened keeps its jobs: it goes on, without its gate,
@@ -111,6 +113,7 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
     hooked: bool = False
     passes: Annotated[tuple[int, ...], Since(2)] = ()
     changes: Annotated[tuple[OptionChange, ...], Since(2)] = ()
+    given_up: Annotated[tuple[str, ...], Since(2)] = ()
     is_announced: Annotated[bool, Since(2)] = False
 
     @property
@@ -124,7 +127,7 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.last_round is not None and self.rounds >= self.last_round and not self.reviving
 
 
-class Run(msgspec.Struct, frozen=True, omit_defaults=True):
+class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The progress of a pipeline.
 
     Attributes:
@@ -147,6 +150,7 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
         overdue_unix_ms: when its timeout ends; 0 for never.
         declared: the options of its functions as workers had published them at its start or last
             retry, so that the next retry can tell what a release has changed.
+        is_partial: whether it has only one stage of its schedule's pipeline.
     """
 
     name: str
@@ -167,6 +171,7 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     fail_fast: bool = True
     overdue_unix_ms: int = 0
     declared: Annotated[dict[str, str], Since(2)] = {}
+    is_partial: Annotated[bool, Since(2)] = False
 
     @property
     def title(self) -> str:
@@ -198,7 +203,7 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
-_run_decoder = msgspec.json.Decoder(Run)
+_run_decoder = Decoder(Run)
 _pipeline_json = msgspec.json.Decoder(Pipeline)
 _pipeline_msgpack = msgspec.msgpack.Decoder(Pipeline)
 _calls_json = msgspec.json.Decoder(Calls)
@@ -212,10 +217,7 @@ def encode_run(run: Run) -> bytes:
 
 def decode_run(value: bytes) -> Run | None:
     """Return a decoded run; None if the value is not one."""
-    try:
-        return _run_decoder.decode(value)
-    except UNREADABLE:
-        return None
+    return _run_decoder.decode(value)
 
 
 def encode(found: Pipeline | Calls) -> bytes:

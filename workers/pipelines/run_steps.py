@@ -31,7 +31,8 @@ async def noted_steps(site: Site, schedule: str, runs: Sequence[Fired]) -> dict[
     notes = zip(runs, await read_keys(site.client, keys), strict=True)
     noted = {run.number: msgspec.json.decode(kv.value, type=bool) for run, kv in notes if kv}
     # Its steps were noted under the number that it had when it failed.
-    return noted | {run.number: True for run in runs if run.firing.continues}
+    continued = (run for run in runs if run.firing.continues and not run.firing.without_steps)
+    return noted | {run.number: True for run in continued}
 
 
 async def found_steps(site: Site, started: str) -> bool | None:
@@ -78,6 +79,7 @@ async def check_not_replaced(site: Site, pipeline: str, run: Run) -> None:
                 f"is safe, ask for it with --stage {next(iter(run.causes or run.stages))} --again "
                 "(again=True)"
             )
+    later = [each for each in later if each.firing.is_decisive]
     if not later or not await _is_any_durable(site):
         return
     live = await read_keys(site.client, [PipelineKeys(site.places).run(it.job_id) for it in later])

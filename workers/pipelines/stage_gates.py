@@ -9,19 +9,26 @@ from collections.abc import Callable
 from attrs import evolve
 
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.gates.condition_reads import Observation, observe
-from coord.workers.gates.condition_watches import ConditionWatches, triggers
+from coord.workers.gates.condition_reads import Observation
+from coord.workers.gates.condition_watches import ConditionWatches, Trigger, triggers
 from coord.workers.gates.conditions import (
     Leaf,
     LeafState,
     QueueSize,
-    store_leaves,
+    RunDone,
+    leaves,
     sufficient_leaves,
 )
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import Run
-from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.run_gates import (
+    RunGates,
+    StageObservation,
+    needs_reading,
+    stage_triggers,
+)
+from coord.workers.pipelines.spec import Pipeline, Stage
 
 
 class StageGates:
@@ -29,7 +36,7 @@ class StageGates:
 
     def __init__(self, client: KeyStore, places: KeyLayout, wake: Callable[[str], None]) -> None:
         """Prepare; `wake` is called with the id of each pipeline that may advance."""
-        self._client = client
+        self._gates = RunGates(client, places, is_steward=True)
         self._places = places
         self._watches = ConditionWatches(client, wake)
         self._since: dict[str, dict[str, int]] = {}
@@ -41,7 +48,7 @@ class StageGates:
 
     async def read(
         self, pipeline: str, spec: Pipeline, run: Run, revision: int, now_unix_ms: int
-    ) -> dict[str, Observation]:
+    ) -> dict[str, StageObservation]:
         """Return what the gates of a run wait for, by stage, and follow it from now on.
 
         Args:
@@ -51,27 +58,46 @@ class StageGates:
             revision: the revision that stored the run.
             now_unix_ms: the current time.
         """
-        stages = [stage for stage in at_their_gates(spec, run) if store_leaves(stage.gate)]
+        stages = [stage for stage in at_their_gates(spec, run) if needs_reading(stage, run)]
         if not stages:
             self.forget(pipeline)
             return {}
-        leaves = [leaf for stage in stages for leaf in store_leaves(stage.gate)]
-        wanted = [each for leaf in leaves for each in triggers(self._places, leaf)]
+        wanted = [each for stage in stages for each in stage_triggers(self._places, stage, run)]
         self._watches.follow(pipeline, wanted)
         known = self._since.get(pipeline, {})
         since = self._since[pipeline] = {at.name: known.get(at.name, revision) for at in stages}
-        found, _ = await observe(self._client, self._places, leaves, now_unix_ms, run=run.info)
-        observed = {}
+        observed = await self._gates.read(run, stages, now_unix_ms)
+        self._watches.follow(pipeline, self._narrowed(wanted, stages, observed[stages[0].name]))
         for stage in stages:
+            found = observed[stage.name]
             # Workers empty a queue while it fills, so a size may have been there only for a moment.
             peaks: dict[Leaf, LeafState] = {
                 leaf: LeafState(leaf.at_least, leaf.at_least, by="for a moment")
                 for leaf in sufficient_leaves(stage.gate)
-                if isinstance(leaf, QueueSize) and not found.states[leaf].holds
+                if isinstance(leaf, QueueSize) and leaf not in found.counted
+                if not found.states[leaf].holds
                 if self._watches.was_reached(triggers(self._places, leaf)[0], since[stage.name])
             }
-            observed[stage.name] = evolve(found, states={**found.states, **peaks})
+            if peaks:
+                observed[stage.name] = evolve(found, states={**found.states, **peaks})
         return observed
+
+    def _narrowed(
+        self, wanted: list[Trigger], stages: list[Stage], found: Observation
+    ) -> list[Trigger]:
+        """Follow only the outcome that each wait for a schedule needs; many days may be waiting."""
+        awaited = {
+            leaf for stage in stages for leaf in leaves(stage.gate) if isinstance(leaf, RunDone)
+        }
+        narrow = {
+            leaf: Trigger(
+                (self._places.run_outcomes(leaf.schedule),), key=found.blocking.get(leaf, b"")
+            )
+            for leaf in awaited
+        }
+        broad = {Trigger(each.prefixes) for each in narrow.values()}
+        ordered = sorted(narrow.values(), key=lambda each: (each.prefixes, each.key))
+        return [*(each for each in wanted if each not in broad), *ordered]
 
     def forget(self, pipeline: str) -> None:
         """Stop following the gates of a pipeline."""

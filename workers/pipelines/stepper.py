@@ -15,7 +15,6 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
-from coord.workers.gates.condition_reads import Observation
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import record_outcome
@@ -41,6 +40,7 @@ from coord.workers.pipelines.release import next_batch as next_jobs
 from coord.workers.pipelines.results import is_mixed
 from coord.workers.pipelines.run import (
     RUN_ENDED,
+    STAGE_ENDED,
     Cursor,
     Run,
     RunState,
@@ -48,6 +48,7 @@ from coord.workers.pipelines.run import (
     decode_run,
     encode_run,
 )
+from coord.workers.pipelines.run_gates import StageObservation, trimming
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
 from coord.workers.pipelines.stops import STOPPED, failed_stages, failure_cause
@@ -55,7 +56,8 @@ from coord.workers.steward.chore import Tenure
 
 JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
-STAGES_A_STEP = 100  # whose jobs are enqueued together, or whose gates open together
+STAGES_A_STEP = 64  # whose jobs are enqueued together
+GATES_A_STEP = 20  # that open together; each adds operations to the jobs of the step
 
 log = structlog.get_logger("pipelines")
 
@@ -71,7 +73,7 @@ class _At:
     kv: KeyValue
     run: Run
     absent_cancels: tuple[bytes, ...]
-    observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
+    observed: Mapping[str, StageObservation] = field(factory=dict, kw_only=True)
 
 
 class Stepper:
@@ -126,6 +128,9 @@ class Stepper:
         facts = self._view.facts(at.id, spec, tallies, now_unix_ms)
         facts = evolve(facts, reviving=reviving, observed=observed)
         after = advance(spec, at.run, facts)
+        if len(moved := _done_waiting(at, after)) > GATES_A_STEP:  # the others are in the next step
+            at = evolve(at, observed={name: observed[name] for name in moved[:GATES_A_STEP]})
+            after = advance(spec, at.run, facts := evolve(facts, observed=at.observed))
         if after != at.run and _is_new(at) and await self._site.levels.is_reached(2):
             after = msgspec.structs.replace(after, declared=await self._view.declared(spec))
         if not stopped_stages(at.run, facts):
@@ -284,6 +289,7 @@ class Stepper:
             if each.state is StageState.OPEN and (each.released or each.reviving)
             if after.stages[name].state is not StageState.OPEN or after.state in RUN_ENDED
         ]
+        compare, steps = self._with_openings(at, after, compare, steps)
         after, events = await self._announcing(at.id, after)
         reply = await self._site.client.txn(
             [*self._guards(at), *ended, *drained, *compare],
@@ -293,6 +299,26 @@ class Stepper:
         if reply.succeeded:
             return []
         return [found for found in reply.replies if isinstance(found, RangeReply)]
+
+    def _with_openings(
+        self, at: _At, after: Run, compare: Sequence[Compare], steps: Sequence[TxnOp]
+    ) -> tuple[Sequence[Compare], Sequence[TxnOp]]:
+        """Add what the stages of a schedule's run have counted, and tell of those that end."""
+        if after.info is None or not after.schedule:
+            return compare, steps
+        more: list[TxnOp] = []
+        for name in _done_waiting(at, after)[:GATES_A_STEP]:
+            found = at.observed[name]
+            move = found.opening if after.stages[name].opened_unix_ms else found.closing
+            compare, more = [*compare, *move.compare], [*more, *move.ops]
+        space = self._places.space
+        more += [trimming(space, after.info)] if more else []
+        if after.state not in RUN_ENDED and any(
+            it.state in STAGE_ENDED and it.state is not at.run.stages[name].state
+            for name, it in after.stages.items()
+        ):
+            more.append(ops.put(space.stage_ends(after.schedule)))
+        return compare, [*steps, *more]
 
     async def _announcing(self, pipeline: str, run: Run) -> tuple[Run, list[TxnOp]]:
         """Tell of the stages that have failed while other branches go on."""
@@ -317,6 +343,11 @@ class Stepper:
     def _forget(self, pipeline: str) -> None:
         self._view.forget(pipeline)
         self._asked.pop(pipeline, None)
+
+
+def _done_waiting(at: _At, after: Run) -> list[str]:
+    """Return the stages whose gates were read, and that no longer wait."""
+    return [name for name in at.observed if after.stages[name].state is not StageState.WAITING]
 
 
 def _is_new(at: _At) -> bool:
@@ -360,5 +391,5 @@ def _index_failure(places: PipelineKeys, pipeline: str, ended: Run) -> list[TxnO
     prefix = places.failed_of(ended.info)
     if ended.state is RunState.FAILED:
         return [ops.put(prefix + pipeline.encode())]
-    makes_up = ended.state is RunState.DONE and prefix != places.failed
+    makes_up = ended.state is RunState.DONE and prefix != places.failed and not ended.is_partial
     return [ops.delete(prefix, prefix=True)] if makes_up else []

@@ -10,5 +10,6 @@ plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision
 runs, manual_runs       the history of runs; runs on request and backfills
 intervals, owed         a record for each interval; the due times that wait for their turn
-repairs                 how an interval runs again
+repairs, outdated       how an interval runs again; the runs that a repair has outdated
+days                    a signal to a day, and marking one as done
 """

@@ -16,6 +16,7 @@ import msgspec
 
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.workers.jobs.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
+from coord.workers.jobs.intervals import KEPT_RUNS_MAX
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.relative_time import parse_relative
@@ -36,8 +37,10 @@ NOTE_CHARS_MAX = 1_000
 TITLE_CHARS_MAX = 200
 DESCRIPTION_CHARS_MAX = 2_000
 JOB_BYTES_MAX = 32 * 1024  # several are enqueued in one transaction; store larger data elsewhere
-KEEP_RUNS_MAX = 10_000
+PIPELINE_BYTES_MAX = 448 * 1024  # an edit stores it three times in one transaction
+KEEP_RUNS_MAX = KEPT_RUNS_MAX
 REMEMBERED = 65_536  # reports go through all schedules in turn, so fewer than all would not help
+LARGE_REMEMBERED = 256
 
 _OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
 _MACHINE_ZONE = Path("/etc/localtime")
@@ -47,6 +50,14 @@ log = logging.getLogger("coord.workers")
 
 
 # --- what is not allowed --------------------------------------------------------------------------
+
+
+def is_large(schedule: Schedule) -> bool:
+    """Tell whether one transaction can start only one run of a schedule."""
+    if (pipeline := schedule.pipeline) is None:
+        return False
+    run = first_run(pipeline, UNIX_MS_MAX)
+    return len(encode_pipeline(pipeline)) + len(encode_run(run)) > JOB_BYTES_MAX
 
 
 def check_schedule(schedule: Schedule) -> None:
@@ -115,9 +126,12 @@ def check_rule(rule: Rule) -> None:
             _within("at_unix_ms", rule.at_unix_ms, 1, UNIX_MS_MAX)
 
 
-@lru_cache(maxsize=REMEMBERED)
 def decode_schedule(value: bytes) -> Schedule | None:
     """Return a decoded schedule; None if the value is not a valid one."""
+    return (_small if len(value) <= JOB_BYTES_MAX else _large)(value)
+
+
+def _decode(value: bytes) -> Schedule | None:
     schedule = decode(value, Schedule)
     if schedule is None:
         return None
@@ -126,6 +140,9 @@ def decode_schedule(value: bytes) -> Schedule | None:
     except CoordError:
         return None
     return schedule
+
+
+_small, _large = (lru_cache(maxsize=each)(_decode) for each in (REMEMBERED, LARGE_REMEMBERED))
 
 
 def _check_job(schedule: Schedule) -> None:
@@ -156,10 +173,10 @@ def _check_pipeline(schedule: Schedule, pipeline: Pipeline) -> None:
         if getattr(schedule, field) != getattr(bare, field):
             detail = f"{field} of a schedule for a pipeline: give it to the pipeline's jobs"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
-    size_bytes = len(encode_pipeline(pipeline)) + len(encode_run(first_run(pipeline, UNIX_MS_MAX)))
-    if size_bytes > JOB_BYTES_MAX:
+    size_bytes = len(encode_pipeline(pipeline))
+    if size_bytes > PIPELINE_BYTES_MAX:
         detail = (
-            f"pipeline of a schedule: {size_bytes} bytes; {JOB_BYTES_MAX} are allowed: "
+            f"pipeline of a schedule: {size_bytes} bytes; {PIPELINE_BYTES_MAX} are allowed: "
             "let a first job return the list, for a for_each stage"
         )
         raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)

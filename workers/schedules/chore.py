@@ -42,6 +42,7 @@ from coord.workers.pipelines.cancellation import replacing
 from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import decode_run
+from coord.workers.pipelines.run_gates import awaiting
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.expiry import expiring, expiry_unix_ms
 from coord.workers.schedules.firing import (
@@ -55,7 +56,7 @@ from coord.workers.schedules.firing import (
 from coord.workers.schedules.gaps import paused_until
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
-from coord.workers.schedules.repairs import check_replaceable, continuing
+from coord.workers.schedules.repairs import check_alone, check_replaceable, continuing
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
 from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, make_moves
@@ -93,6 +94,7 @@ class _Scheduler:
         self._places = ScheduleKeys(term.places)
         self._leases = ExpiryLeases(term.client, timer)
         self._agenda = Agenda()
+        self._awaiting: dict[str, int] = {}
         self._wakeup = asyncio.Event()
         self._cache = ScheduleCache(term.client, self._places, self._check_now)
 
@@ -150,6 +152,7 @@ class _Scheduler:
         taken: list[ScheduleSnapshot] = []
         moves: list[Move] = []
         for each in await self._knowing(names):
+            await self._keep_awaited(each)
             known = await self._noting_retry(await self._without_ended_pipeline(each))
             step = await self._step(known)
             if step is None:
@@ -162,6 +165,13 @@ class _Scheduler:
                 moves.append(step[1])
         for after, done in zip(taken, await self._make(moves), strict=True):
             self._after(after, done=done)
+
+    async def _keep_awaited(self, known: ScheduleSnapshot) -> None:
+        """Begin to count and keep what the runs of a new or edited pipeline will wait for."""
+        name, pipeline = known.schedule.name, known.schedule.pipeline
+        if pipeline is not None and self._awaiting.get(name) != known.revision:
+            await self._make([Move((), (step,)) for step in awaiting(self._term.places, pipeline)])
+            self._awaiting[name] = known.revision
 
     async def _knowing(self, names: Sequence[str]) -> list[ScheduleSnapshot]:
         """Return the schedules with their data, read from the store if necessary."""
@@ -245,13 +255,16 @@ class _Scheduler:
         """
         fires, retries, events = [], [], list[TxnOp]()
         for fire in made.fires:
+            failed = fire.continues or fire.replaces
             try:
-                if failed := fire.continues or fire.replaces:
+                if failed:
                     site = Site(self._term.client, self._term.places, self._timer, self._leases)
                     if fire.continues:
                         retries.append(await continuing(site, schedule, fire))
                     else:
                         await check_replaceable(site, failed)
+                if fire.stage and not fire.continues:
+                    check_alone(schedule, fire.stage)
                 fires.append(fire)
             except (PipelineRuns, NothingToRetry):
                 log.info("repaired meanwhile", schedule=schedule.name, pipeline=failed)

@@ -35,7 +35,7 @@ from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.unknown_fields import check_known
 from coord.workers.pipelines.start import check_gates
-from coord.workers.schedules.checks import check_schedule, decode_schedule
+from coord.workers.schedules.checks import check_schedule, decode_schedule, is_large
 from coord.workers.schedules.firing import edit_skip_event
 from coord.workers.schedules.gaps import gaps_of
 from coord.workers.schedules.keys import ScheduleKeys
@@ -153,6 +153,8 @@ class EditContext:
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
             await check_gates(self.client, self.places.space, new.pipeline)
+        if is_large(new):
+            await FormatLevel(self.client, self.places.space).require(2, "so large a pipeline")
         for warning in await self.warnings(old, new):
             (warn or partial(log.warning, "schedule %s: %s", new.name))(warning)
 

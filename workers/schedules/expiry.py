@@ -20,7 +20,8 @@ def deleting(at: ScheduleKeys, name: str) -> list[TxnOp]:
         at.backfill(name),
         at.missed_deadline(name),
     )
-    folders = (at.history(name), at.firings(name), at.space.run_outcomes(name))
+    folders: tuple[bytes, ...] = (at.history(name), at.firings(name), at.space.run_outcomes(name))
+    folders += (at.space.openings(name), at.space.day_signals(name))
     return [*map(ops.delete, single), *(ops.delete(each, prefix=True) for each in folders)]
 
 

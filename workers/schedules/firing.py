@@ -20,11 +20,12 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.headers import SCHEDULE_RULE
-from coord.workers.jobs.intervals import Interval, started_id
+from coord.workers.jobs.intervals import KEPT_RUNS_MAX, Interval, started_id
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo, local_time, run_headers
 from coord.workers.jobs.transitions import Move, enqueue, queue_limit
+from coord.workers.pipelines.corrections import only_stage
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.pipelines.run import encode as encode_pipeline
@@ -361,6 +362,8 @@ def _start(
     """Return the move that starts a schedule's pipeline."""
     pipeline = schedule.pipeline
     assert pipeline is not None
+    if fire.stage:
+        pipeline = only_stage(pipeline, fire.stage)
     if pipeline.has_run_times:
         # From a due time of the rule: a run requested at noon must not wait for tomorrow's 06:00.
         last_due = previous_due(schedule.rule, fire.due_unix_ms + 1) if fire.is_for_now else None
@@ -371,6 +374,7 @@ def _start(
         tags=_tags(schedule, fire),
         info=info,
         may_overlap=schedule.overlap is Overlap.ALLOW,
+        is_partial=bool(fire.stage),
     )
     return Move((), tuple(start_steps(PipelineKeys(places.space), encode_pipeline(pipeline), run)))
 
@@ -442,15 +446,21 @@ def _holder(state: ScheduleState, started: Interval) -> Interval | None:
 
 
 def _trim_history(places: ScheduleKeys, schedule: Schedule, state: ScheduleState) -> list[TxnOp]:
-    # Backfills add room, so that the failed days of a long one can still be told at its end.
-    oldest = state.firings - schedule.keep_runs - min(state.backfilled, BACKFILL_MAX) + 1
-    if oldest <= 1:
-        return []
     name, space = schedule.name, places.space
-    return [
-        ops.delete(places.firings(name), range_end=places.firing(name, oldest)),
-        ops.delete(space.run_outcomes(name), range_end=space.run_outcome(name, oldest)),
-    ]
+
+    def keeping(runs: int) -> list[TxnOp]:
+        # Backfills add room, so that the failed days of a long one can still be told at its end.
+        oldest = state.firings - runs - min(state.backfilled, BACKFILL_MAX) + 1
+        if oldest <= 1:
+            return []
+        return [
+            ops.delete(places.firings(name), range_end=places.firing(name, oldest)),
+            ops.delete(space.run_outcomes(name), range_end=space.run_outcome(name, oldest)),
+        ]
+
+    if not (usual := keeping(schedule.keep_runs)):
+        return []
+    return [ops.txn([ops.exists(space.awaited_schedule(name))], keeping(KEPT_RUNS_MAX), usual)]
 
 
 def _stands(places: ScheduleKeys, schedule: Schedule, started: str) -> Compare:

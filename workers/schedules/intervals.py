@@ -33,7 +33,9 @@ class IntervalRecord:
         params: the parameters that were given for that run, in place of the schedule's. None if
             there may have been some, and version 0.4.0 has started it.
         id: the job or pipeline of that run; None if there is none.
-        error: why that run did not succeed.
+        error: why that run did not succeed, or why the due time was marked as done.
+        outdated_by: the repair of an awaited run that came after this one had used it; "" if there
+            is none, or if that was not asked for.
     """
 
     start_unix_ms: int
@@ -43,6 +45,7 @@ class IntervalRecord:
     params: Mapping[str, Any] | None = None
     id: StartedId | None = None
     error: str = ""
+    outdated_by: str = ""
 
     @property
     def start(self) -> datetime:

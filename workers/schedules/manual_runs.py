@@ -53,6 +53,7 @@ from coord.workers.schedules.firing import (
     unchanged,
 )
 from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
+from coord.workers.schedules.outdated import with_outdated
 from coord.workers.schedules.owed import requested
 from coord.workers.schedules.repairs import Repairs, Rerun, continuing
 from coord.workers.schedules.requested_runs import request_run
@@ -160,9 +161,12 @@ async def run(
     revision: int | None = None,
     again: bool = False,
     removed: Collection[str] | None = None,
+    stage: str = "",
 ) -> StartedId:
     """Start one run of a schedule; see `ScheduleStore.run`."""
     prefix = desk.places.standing(name)
+    if stage and due is None:
+        raise _invalid("a run of one stage needs the due time that it is for")
     for _ in range(TRIES_MAX):
         known, now = await known_schedule(desk, name, revision), desk.timer.now_unix_ms()
         schedule, site = known.schedule, site_of(desk)
@@ -171,9 +175,12 @@ async def run(
             firings = await read_firings(desk.client, desk.places, name)
             times = await _only_interval(desk, schedule, firings, due, now)
             last = await _record_of(desk, known, firings, *times)
+            rerun = Rerun(given, again, stage_names(removed), stage=stage)
+            if await _repair_running(site, known, last, rerun):
+                return str(last.id)
             if last.id == known.standing:  # better advice than that to repeat its steps
                 _check_free(known, overlap=overlap)
-            rerun = Rerun(given, again, stage_names(removed))
+            overlap = overlap or (bool(known.standing) and _waits_for_itself(schedule))
             repairs = Repairs(site, known, firings, desk.codecs, rerun)
             fire = await repairs.next_run(last, Cause.RUN)
         fire = msgspec.structs.replace(fire, params=(fire.params or {}) | given)
@@ -184,8 +191,7 @@ async def run(
         try:
             reply = await desk.client.txn(guards, move.ops, [previous])
         except Refused as error:
-            if error.code is not ErrorCode.PERMISSION_DENIED or retry is not None:
-                raise
+            fire = _for_the_steward(name, fire, error)
             _check_free(known, overlap=overlap)
             if (started := await request_run(site, known, fire, overlap=overlap)) is None:
                 continue
@@ -202,6 +208,39 @@ async def run(
         if job_id is not None and not overlap:
             raise NotEnded(name, job_id)
     raise Contended
+
+
+def _for_the_steward(name: str, fire: Interval, refusal: Refused) -> Interval:
+    """Return the run to request for a role that may not start it; raise if there is none."""
+    has_steps = fire.continues and not fire.without_steps
+    if refusal.code is not ErrorCode.PERMISSION_DENIED or fire.stage or has_steps:
+        raise refusal
+    if fire.continues:
+        log.warning("schedule %s: this role cannot continue a run, so it starts anew", name)
+    return msgspec.structs.replace(fire, continues="", without_steps=False)
+
+
+async def _repair_running(
+    site: Site, known: ScheduleSnapshot, last: IntervalRecord, rerun: Rerun
+) -> bool:
+    """Retry the failed jobs of a run whose other branches go on; return whether it has any."""
+    if last.state not in ("waiting", "running") or isinstance(last.id, JobId):
+        return False
+    if rerun.again or rerun.params or rerun.stage:
+        return False
+    pipelines, definition = (
+        PipelineStore(site.client, site.places, site.timer),
+        known.schedule.pipeline,
+    )
+    if not (await pipelines.status(str(last.id))).causes:
+        return False
+    await pipelines.retry(str(last.id), removed=rerun.removed, definition=definition)
+    return True
+
+
+def _waits_for_itself(schedule: Schedule) -> bool:
+    """Tell whether each run waits for the one before, and so must not keep its repair waiting."""
+    return schedule.pipeline is not None and schedule.pipeline.waits_for_runs_of(schedule.name)
 
 
 def _check_free(known: ScheduleSnapshot, *, overlap: bool) -> None:
@@ -308,6 +347,13 @@ class BackfillRequest:
     revision: int | None = None
     again: bool = False
     removed: Collection[str] | None = None
+    stage: str = ""
+    outdated: bool = False
+
+    @property
+    def is_selective(self) -> bool:
+        """Whether it is for only some due times of its period."""
+        return self.failed or self.missing or self.outdated
 
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
@@ -328,16 +374,16 @@ async def select_dues(
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= desk.timer.now_unix_ms():
         raise _invalid("a backfill needs a start before its end, and an end in the past")
-    is_plain = not (request.failed or request.missing)
-    if is_plain and request.again:
+    is_plain = not request.is_selective
+    if is_plain and request.again and not request.stage:
         return dict.fromkeys(_all_dues(known.schedule.rule, after, until))
     firings = await read_firings(desk.client, desk.places, known.schedule.name)
     given = _overrides(known.schedule, request.params, desk.codecs)
-    rerun = Rerun(given, request.again, stage_names(request.removed), inherits=not is_plain)
+    rerun = Rerun(given, request.again, stage_names(request.removed), not is_plain, request.stage)
     repairs = Repairs(site_of(desk), known, firings, desk.codecs, rerun)
     if is_plain:
         every = _all_dues(known.schedule.rule, after, until)
-        if not await repairs.has_stakes():
+        if not request.stage and not await repairs.has_stakes():
             return dict.fromkeys(every)
         times = {due: interval_start(known.schedule.rule, due) for due in every}
         chosen = await read_intervals(site_of(desk), evolve(known, backfill=None), firings, times)
@@ -349,7 +395,7 @@ async def select_dues(
 async def _holes(
     desk: EditContext, known: ScheduleSnapshot, firings: Sequence[Fired], request: BackfillRequest
 ) -> list[IntervalRecord]:
-    """Return the intervals that `failed` and `missing` select."""
+    """Return the intervals that `failed`, `missing` and `outdated` select."""
     after, until = request.after_unix_ms, request.until_unix_ms
     timeline = await _timeline(desk, known.schedule, firings)
     times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
@@ -362,7 +408,9 @@ async def _holes(
             f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; begin after that, or run all due "
             "times"
         )
-    return [each for each in records if each.state in wanted]
+    if request.outdated:
+        records = await with_outdated(site_of(desk), known.schedule, records)
+    return [each for each in records if each.state in wanted or each.outdated_by]
 
 
 async def start_backfill(
@@ -395,7 +443,7 @@ async def start_backfill(
                 continue
             guards += unchanged(desk.places, latest)
         if (await desk.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
-            is_any_new = not all(each and each.continues for each in times.values())
+            is_any_new = not all(each and (each.continues or each.stage) for each in times.values())
             if request.failed and is_any_new and known.schedule.pipeline is not None:
                 warn = warn or partial(log.warning, "schedule %s: %s", name)
                 warn(starting_anew(again=request.again))
@@ -406,8 +454,8 @@ async def start_backfill(
 def starting_anew(*, again: bool) -> str:
     """Return what somebody who backfills failed pipelines may not expect."""
     return (
-        f"a failed run{'' if again else ' without recorded steps'} starts anew, and repeats its "
-        "jobs that have succeeded; `coord pipeline retry ID` runs only the others"
+        f"a failed run{'' if again else ' that cannot be continued'} starts anew, and repeats its "
+        "jobs that have succeeded"
     )
 
 
@@ -428,6 +476,12 @@ def _new_backfill(
     codecs: Codecs | None,
 ) -> Backfill:
     max_running = request.max_running
+    if _waits_for_itself(schedule):
+        if max_running:
+            raise _invalid(
+                f"each run of {schedule.name} waits for the one before: omit max_running"
+            )
+        max_running = 0
     if max_running is None:
         max_running = 0 if schedule.overlap is Overlap.ALLOW else 1
     check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
@@ -438,7 +492,7 @@ def _new_backfill(
         request.by,
         user,
         rule=schedule.rule,
-        only=tuple(times) if request.failed or request.missing else None,
+        only=tuple(times) if request.is_selective else None,
         max_running=max_running,
         params=_overrides(schedule, request.params, codecs),
         total=len(times),

@@ -16,6 +16,7 @@ from coord.errors import Refused
 from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.intervals import Interval
 from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.schedules.checks import is_large
 from coord.workers.schedules.gaps import agree_until, paused_until
 from coord.workers.schedules.owed import (
     SPANS_MAX,
@@ -268,6 +269,7 @@ def _fill(
 ) -> Plan | None:
     """Return the next step of a backfill; None if it has to wait."""
     room = _room(schedule, state, backfill, running)
+    room = 1 if room > 1 and is_large(schedule) else room
     some = tuple(islice(owed_by(backfill, schedule.rule), max(room, 1)))
     if not some:
         is_running = backfill.max_running and running and state.is_held_by_the_past
@@ -313,6 +315,8 @@ def _decide(
     if overlap is Overlap.SKIP and occupied and state.is_held_by_the_past:
         overlap = Overlap.QUEUE
     for due in times:
+        if fires and schedule.overlap is Overlap.ALLOW and is_large(schedule):
+            break
         state = msgspec.structs.replace(state, settled_unix_ms=due)
         if fire_unix_ms(schedule, due) < now_unix_ms - schedule.catch_up_ms:
             state = msgspec.structs.replace(state, missed=state.missed + 1)

@@ -1,12 +1,14 @@
 """Decides how an interval runs again, for `run --due` and every kind of backfill.
 
-The rule: steps that durable functions have recorded for an interval are repeated only if the
-request says `again`. A failed pipeline with such steps is continued by the plan of a retry. Any
-other run with steps refuses the request. So does one that may have had some, or may yet get some.
+A failed pipeline is continued by the plan of a retry, unless the request says `again`. Only that
+also repeats steps that durable functions have recorded for an interval. Without it, a run with such
+steps that cannot be continued refuses the request. So does one that may have had some, or may yet
+get some.
 """
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import accumulate, chain, takewhile
 
 from attrs import field, frozen
@@ -22,11 +24,13 @@ from coord.workers.jobs.intervals import Cause, Fired, Interval, last_runs
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.corrections import only_stage
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.run_steps import found_steps, noted_steps
+from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.firing import ScheduleSnapshot
 from coord.workers.schedules.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.owed import owed_by
@@ -50,12 +54,15 @@ class Rerun:
         again: whether it may repeat recorded steps.
         removed: for the pipelines that it continues; see `PipelineStore.retry`.
         inherits: whether a failed interval also gets the parameters that it has failed with.
+            Only then is its pipeline continued even if it has no recorded steps.
+        stage: the only stage to run; "" for all.
     """
 
     params: Mapping[str, object] = field(factory=dict)
     again: bool = False
     removed: tuple[str, ...] | None = None
     inherits: bool = True
+    stage: str = ""
 
 
 class Repairs:
@@ -80,7 +87,7 @@ class Repairs:
         """For each due time, its runs before the last."""
         for each in firings:
             due = each.firing.due_unix_ms
-            if not each.firing.is_for_now and each.number != self._last[due].number:
+            if not each.firing.is_for_now and each is not self._last.get(due):
                 self._replaced.setdefault(due, []).append(each)
         self._earliest = list(accumulate(map(_start, reversed(self._runs)), min))[::-1]
         """For each of `_runs`, the earliest start of its interval and of all later ones."""
@@ -99,6 +106,8 @@ class Repairs:
             Refused: the result could be wrong; the message names the due time and the way out.
         """
         request, record = self._request, Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
+        if request.stage:
+            return await self._alone(last, record)
         if last.state in FAILED and request.inherits:
             params = _failed_params(self._schedule, last, request.params)
             record = replace(record, params=params or None)
@@ -118,8 +127,7 @@ class Repairs:
         else:
             await self._check_replaced(last)
             if last.state in FAILED and not isinstance(last.id, JobId):
-                is_at_risk = cause is Cause.BACKFILL and await self._may_be_durable()
-                record = replace(record, replaces=str(last.id) if is_at_risk else "")
+                record = await self._repaired(last, record)
         if cause is Cause.RUN and self._is_backfilled(record) and await self._may_be_durable():
             raise _might_repeat(last, "The backfill of the schedule has yet to start it")
         return record
@@ -149,8 +157,32 @@ class Repairs:
             text += f", and {len(more)} more, up to {_named(more[-1][0])}"
         raise Refused(text, first.code)
 
+    async def _repaired(self, last: IntervalRecord, record: Interval) -> Interval:
+        """Return the record for a failed pipeline without steps: it goes on, if it still can."""
+        if self._request.inherits and await self._site.levels.is_reached(2):
+            with suppress(Refused):  # it was deleted, or has other parameters; a new run is safe
+                return replace(await self._continued(last, record), without_steps=True)
+        is_at_risk = record.cause is Cause.BACKFILL and await self._may_be_durable()
+        return replace(record, replaces=str(last.id) if is_at_risk else "")
+
+    async def _alone(self, last: IntervalRecord, record: Interval) -> Interval:
+        """Return the record that runs one stage: in the pipeline of a good day, or by itself."""
+        request, own = self._request, self._last.get(last.due_unix_ms)
+        await self._site.levels.require(2, "a run of one stage")
+        record = replace(record, stage=request.stage)
+        if own is not None and last.state == "done" and not request.params:
+            has_steps = (await self._notes()).get(own.number, False)
+            within = replace(record, continues=str(last.id), without_steps=not has_steps)
+            with suppress(UnknownPipeline):
+                await continuing(self._site, self._schedule, within, again=request.again)
+                return within
+        names = {call.name for call in check_alone(self._schedule, request.stage).calls}
+        if not request.again and last.state != "missing" and await self._knows_durable(names):
+            raise _might_repeat(last, f"Stage {request.stage} would run in a new pipeline")
+        return record
+
     async def _continued(self, last: IntervalRecord, record: Interval) -> Interval:
-        """Return the record that continues the last run, which has steps; or refuse."""
+        """Return the record that continues the last run; or refuse, as if it had steps."""
         if last.state not in FAILED:
             how = "has succeeded" if last.state == "done" else f"is {last.state}"
             raise _repeats(last, f"Its run {last.id} {how}")
@@ -183,7 +215,10 @@ class Repairs:
         """Refuse if an earlier run of a due time has steps; a retry may have added them since."""
         earlier = self._replaced.get(last.due_unix_ms, [])
         runs = await read_runs(self._site, self._schedule, earlier)
+        notes = await self._notes()
         for fired, run in zip(earlier, runs, strict=True):
+            if fired.job_id == last.id and fired.number not in notes:
+                continue  # the last run has continued it
             if await self._has_steps(last, fired, run.state):
                 raise _repeats(last, f"They are those of its earlier run {run.id}")
 
@@ -236,8 +271,23 @@ class Repairs:
         return self._catalog.is_hidden or any(each.has_durable(among) for each in releases)
 
 
-async def continuing(site: Site, schedule: Schedule, record: Interval) -> PreparedRetry:
+def check_alone(schedule: Schedule, stage: str) -> Stage:
+    """Return a stage of a schedule as it runs by itself.
+
+    Raises:
+        Refused: it has no such stage, or that exchanges data with others.
+    """
+    if schedule.pipeline is None:
+        raise Refused(f"schedule {schedule.name} starts no pipeline, so it has no stages")
+    return only_stage(schedule.pipeline, stage).stages[0]
+
+
+async def continuing(
+    site: Site, schedule: Schedule, record: Interval, *, again: bool = True
+) -> PreparedRetry:
     """Return the retry of the run that an interval continues, by the current definition.
+
+    `again` says whether a stage that runs alone may repeat recorded steps.
 
     Raises:
         Refused: as for `PipelineStore.retry`; also if it has succeeded meanwhile.
@@ -245,8 +295,16 @@ async def continuing(site: Site, schedule: Schedule, record: Interval) -> Prepar
     if schedule.pipeline is None:
         raise Refused("the schedule no longer starts a pipeline")
     request = RetryRequest(removed=record.removed)
+    if record.stage:
+        if record.stage not in (each.name for each in schedule.pipeline.stages):
+            check_alone(schedule, record.stage)
+        request = RetryRequest(record.stage, again, scope="alone")
     retry = await prepare_retry(site, record.continues, request, schedule.pipeline)
-    if retry.run.state is RunState.DONE:
+    if retry.is_live:
+        raise PipelineRuns
+    if record.stage and retry.run.state is not RunState.DONE:
+        raise Refused(f"its run {record.continues} has to be repaired first")
+    if not record.stage and retry.run.state is RunState.DONE:
         raise NothingToRetry
     return retry
 

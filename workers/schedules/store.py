@@ -41,7 +41,7 @@ from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.pipelines.store import stage_names
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
-from coord.workers.schedules import gaps, manual_runs
+from coord.workers.schedules import days, gaps, manual_runs
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
 from coord.workers.schedules.expiry import deleting, expiring, expiry_unix_ms
@@ -52,6 +52,7 @@ from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
 from coord.workers.schedules.listing import PAGE_SCHEDULES, find_matches, last_run
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
+from coord.workers.schedules.outdated import with_outdated
 from coord.workers.schedules.plan import wake_unix_ms
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import (
@@ -476,6 +477,7 @@ class ScheduleStore:
         again: bool = False,
         removed: Collection[str] | None = None,
         idempotency_key: str | None = None,
+        stage: str = "",
     ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
@@ -486,12 +488,13 @@ class ScheduleStore:
             due: the past due time to run for, or its day if that has only one; None for now.
             params: values for some of the schedule's parameters. A due time whose last run did
                 not succeed also gets those that were given for that run.
-            again: start anew even if that repeats steps that durable functions have recorded for
-                `due`. Otherwise a failed pipeline with such steps is continued, as by a retry,
-                and any other run with such steps refuses the call.
+            again: start anew, even if that repeats steps that durable functions have recorded for
+                `due`. Otherwise a failed pipeline is continued, as by a retry, and any other run
+                with such steps refuses the call.
             removed: for a pipeline that is continued; see `PipelineStore.retry`.
             idempotency_key: for 24 hours, this user's calls with this key start only one run, and
                 all return its id.
+            stage: run only this stage for `due`, by the current definition.
 
         Returns:
             The id of the job, or of the pipeline if the schedule starts one.
@@ -511,6 +514,7 @@ class ScheduleStore:
             "revision": revision,
             "again": again,
             "removed": stage_names(removed),
+            **({"stage": stage} if stage else {}),
         }
         if idempotency_key is None:
             return await self._run(name, self._desk, given)
@@ -544,13 +548,22 @@ class ScheduleStore:
         params: Mapping[str, object] | None = None,
         again: bool = False,
         removed: Collection[str] | None = None,
+        stage: str = "",
+        outdated: bool = False,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
         known = await known_schedule(self._desk, name)
         zone = known.schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
         request = BackfillRequest(
-            *period, failed, missing, params=params or {}, again=again, removed=removed
+            *period,
+            failed,
+            missing,
+            params=params or {},
+            again=again,
+            removed=removed,
+            stage=stage,
+            outdated=outdated,
         )
         times = await manual_runs.select_dues(self._desk, known, request)
         return tuple(local_time(due, zone) for due in times)
@@ -571,6 +584,8 @@ class ScheduleStore:
         again: bool = False,
         removed: Collection[str] | None = None,
         warn: Callable[[str], object] | None = None,
+        stage: str = "",
+        outdated: bool = False,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
@@ -583,13 +598,14 @@ class ScheduleStore:
             last: the last one, which is included; None for now.
             failed: only due times whose last run has failed, was cancelled or has expired. Each
                 gets the parameters that were given for that run, and then `params`. A pipeline
-                without recorded steps starts anew with all its jobs, which causes a warning.
+                is continued; one that cannot be starts anew, which causes a warning.
             missing: only those that never had a run; together with `failed`, both kinds.
             max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
                 allows overlap.
             params: values for some of the schedule's parameters.
             by: who requests it.
-            again, removed: as for `run`. One refused due time refuses the whole backfill.
+            outdated: only those that `intervals` lists as outdated, or these as well.
+            again, removed, stage: as for `run`. One refused due time refuses the whole backfill.
             warn: gets the warnings, which are otherwise logged.
 
         Returns:
@@ -606,7 +622,17 @@ class ScheduleStore:
         zone = (await self.find(name)).schedule.rule.zone
         period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
         request = BackfillRequest(
-            *period, failed, missing, max_running, params or {}, by, revision, again, removed
+            *period,
+            failed,
+            missing,
+            max_running,
+            params or {},
+            by,
+            revision,
+            again,
+            removed,
+            stage,
+            outdated,
         )
         times = await manual_runs.start_backfill(self._desk, name, request, warn)
         return tuple(local_time(due, zone) for due in times)
@@ -760,7 +786,13 @@ class ScheduleStore:
         return tuple(await read_runs(manual_runs.site_of(self._desk), schedule, firings))
 
     async def intervals(
-        self, name: str, first: Day | None = None, last: Day | None = None, *, holes: bool = False
+        self,
+        name: str,
+        first: Day | None = None,
+        last: Day | None = None,
+        *,
+        holes: bool = False,
+        outdated: bool = False,
     ) -> tuple[IntervalRecord, ...]:
         """Return a record for each interval of a schedule, whether it has had a run or not.
 
@@ -769,6 +801,8 @@ class ScheduleStore:
             first: the first day or due time; None for the beginning of its history.
             last: the last one, which is included; None for now.
             holes: only those that have no successful last run, and will not get one by themselves.
+            outdated: only those that have waited for a run which was repaired or redone after
+                that; with `holes`, both kinds.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
@@ -776,7 +810,56 @@ class ScheduleStore:
         """
         known = await known_schedule(self._desk, name)
         found = await manual_runs.intervals(self._desk, known, first, last)
-        return tuple(each for each in found if each.is_hole or not holes)
+        if outdated:
+            found = await with_outdated(manual_runs.site_of(self._desk), known.schedule, found)
+        is_all = not (holes or outdated)
+        return tuple(it for it in found if is_all or it.outdated_by or (holes and it.is_hole))
+
+    @recorded("schedule")
+    async def signal(
+        self, name: str, signal: str, due: Day, message: str = "", by: str = ""
+    ) -> None:
+        """Give a signal to the runs of one day, whether they have started or not.
+
+        It stays for 400 days, so it also counts for a retry or a new run of that day. Repeating the
+        call does no harm.
+
+        Args:
+            name: the name of the schedule.
+            signal: the name of a `Signal` in its pipeline.
+            due: the day, which is `ctx.run.day` of its runs; or one due time.
+            message: a message for people.
+            by: who gives it.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: no stage waits for this signal, or the schedule is not due then.
+        """
+        await days.signal(self._desk, name, due, signal, message, by)
+
+    @recorded("schedule", "mark done", is_rare=True)
+    async def mark_done(
+        self, name: str, first: Day, last: Day | None = None, *, reason: str, by: str = ""
+    ) -> tuple[datetime, ...]:
+        """Let failed and missing due times count as done; what waits for them goes on.
+
+        Args:
+            name: the name of the schedule.
+            first: the first day or due time.
+            last: the last one, which is included; by default, the same.
+            reason: why, for people; it is stored in the history of runs.
+            by: who decides it; by default, the user of the cluster.
+
+        Returns:
+            The due times that it has marked. A call that fails may have marked some; repeat it.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Refused: no due time of that period has failed or is missing.
+            Misuse: there is no reason, or the period has more than 10,000 due times.
+        """
+        marked = await days.mark_done(self._desk, name, first, last or first, reason, by)
+        return tuple(each.due for each in marked)
 
     async def new_firings(self, name: str) -> AsyncGenerator[Fired, None]:
         """Yield each job that a schedule enqueues from now on."""

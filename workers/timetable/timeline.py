@@ -42,6 +42,10 @@ class Timeline:
         within = sorted(due for due in starts if after_unix_ms < due <= until_unix_ms)
         return {due: starts[due] for due in within[:limit]}
 
+    def is_edited_between(self, after_unix_ms: int, until_unix_ms: int) -> bool:
+        """Tell whether its rule was replaced between two times."""
+        return any(after_unix_ms <= at <= until_unix_ms for _, at in self._rules)
+
     def last_until(self, until_unix_ms: int) -> int | None:
         """Return the last due time up to a time; None if there is none."""
         found, since = [due for due in self._recorded if due <= until_unix_ms], -1

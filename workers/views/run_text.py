@@ -52,7 +52,7 @@ def interval_row(record: IntervalRecord) -> tuple[str, ...]:
     """Return an interval for a table with `INTERVAL_COLUMNS`."""
     params = " ".join(f"{name}={value}" for name, value in (record.params or {}).items())
     times = due_text(record.start), due_text(record.due)
-    return (*times, record.state, params, str(record.id or ""), record.error)
+    return (*times, record.state, params, str(record.id or ""), record.outdated_by or record.error)
 
 
 def interval_json(record: IntervalRecord) -> dict[str, Any]:
@@ -64,4 +64,5 @@ def interval_json(record: IntervalRecord) -> dict[str, Any]:
         "params": record.params,
         "id": record.id and str(record.id),
         "error": record.error,
+        "outdated_by": record.outdated_by,
     }

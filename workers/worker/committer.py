@@ -30,7 +30,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs import attempts
-from coord.workers.jobs.bulk_transitions import ROWS_MIN, Bulk, end_many, moved
+from coord.workers.jobs.bulk_transitions import ROWS_MIN, Bulk, end_many, moved, unless_counted
 from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.keys import KeyLayout
@@ -292,7 +292,7 @@ class Committer:
                 kvs, records = [entry.held.kv for entry in rows], list(rows.values())
                 limits = [entry.held.job.limits for entry in rows]
                 op = end_many(self._places, queue, limits, self._worker, kvs, records, lease)
-                bulks.append((op, rows))
+                bulks.append((unless_counted(self._places, queue, op), rows))
         return bulks
 
     def _on_rows(self, entries: Collection[_Entry], done: list[bool]) -> list[Settlement]:

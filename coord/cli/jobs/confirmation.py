@@ -4,6 +4,7 @@ import sys
 
 import click
 
+REASON = click.option("--reason", required=True, help="Why; it is recorded with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 

@@ -6,13 +6,14 @@ from typing import Any
 import click
 
 from coord.cli.jobs.application import check_option, named_codecs, using_catalog
-from coord.cli.jobs.confirmation import YES, confirm
+from coord.cli.jobs.confirmation import REASON, YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.pipeline_show import show, wait
 from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.removed_options import removed_options, removed_stages
 from coord.cli.jobs.run_params import param_option, parse_params
+from coord.cli.jobs.schedule_store import this_person
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
 from coord.workers.app.json_form import as_json
@@ -220,12 +221,12 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
 async def retry(
     store: JobStore, form: Format, id_: str, stage: str, again: bool, **options: Any
 ) -> None:
-    """Continue a failed or cancelled pipeline, and redo what follows from that.
+    """Run the failed jobs of a pipeline again, and whatever has taken their data.
 
-    Dead, cancelled and expired jobs run again, and so do the stages that have used the results of
-    their stage. With --again, the successful jobs of --stage are repeated too. Without
-    --stage, it lets durable functions begin anew whose journals 0.4.0 has deleted. Either way,
-    repeated steps get new values of flow.key, so other systems do not recognise them.
+    They get their current options, and other branches may still be running. With --again, the
+    successful jobs of --stage and of all stages after it are repeated too. Without --stage, it lets
+    durable functions begin anew whose journals 0.4.0 has deleted. Either way, repeated steps get
+    new values of flow.key, so other systems do not recognise them.
 
     \b
     Example:
@@ -247,8 +248,55 @@ async def retry(
         click.echo("\n".join(map(str, plan)))
     else:
         click.echo(
-            "\n".join([f"{id_} continues", *(str(it) for it in plan if it.action == "redo")])
+            "\n".join(
+                [f"{id_} continues", *(str(it) for it in plan if it.action in ("redo", "extend"))]
+            )
         )
+
+
+@pipeline.command(name="give-up")
+@click.argument("job", type=JOB_ID, metavar="JOB")
+@REASON
+@write_out()
+@with_job_store
+async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> None:
+    """Let a pipeline do without its failed JOB, which then counts as skipped.
+
+    The pipeline goes on once its stage has no other failed job.
+
+    \b
+    Example:
+        coord pipeline give-up default:5000000000000012a0000 --reason "the shop was closed"
+    """
+    await _pipelines(store).give_up(job, reason, by=this_person())
+    if form is Format.JSON:
+        print_json({"job": str(job)})
+    else:
+        click.echo(f"{job} is given up")
+
+
+@pipeline.command(name="mark-done")
+@click.argument("id_", metavar="ID")
+@click.argument("stage")
+@REASON
+@removed_options
+@write_out()
+@with_job_store
+async def mark_done(
+    store: JobStore, form: Format, id_: str, stage: str, reason: str, **options: Any
+) -> None:
+    """Let a failed or waiting STAGE count as done, so that the stages after it run.
+
+    \b
+    Example:
+        coord pipeline mark-done ID load --reason "loaded by hand"
+    """
+    removed = removed_stages(options)
+    await _pipelines(store).mark_done(id_, stage, reason, by=this_person(), removed=removed)
+    if form is Format.JSON:
+        print_json({"id": id_, "stage": stage})
+    else:
+        click.echo(f"stage {stage} of {id_} is marked as done")
 
 
 @pipeline.command(name="remove")

@@ -4,7 +4,7 @@ import click
 
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.schedule_acts import expire, pause, remove, resume, skip, undo
-from coord.cli.jobs.schedule_runs import backfill, intervals, run, runs
+from coord.cli.jobs.schedule_runs import backfill, intervals, mark_done, run, runs, signal
 from coord.cli.jobs.schedule_set import set_
 from coord.cli.jobs.schedule_store import with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -38,7 +38,8 @@ def schedule() -> None:
     """
 
 
-for _each in (set_, pause, resume, skip, run, runs, intervals, backfill, remove, undo, expire):
+_ABOUT_RUNS = (run, runs, intervals, backfill, signal, mark_done)
+for _each in (set_, pause, resume, skip, *_ABOUT_RUNS, remove, undo, expire):
     schedule.add_command(_each)
 
 

@@ -1,4 +1,4 @@
-"""The `coord schedule` commands run, runs, intervals and backfill."""
+"""The `coord schedule` commands about runs: run, runs, intervals, backfill, signal, mark-done."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.confirmation import YES, confirm
+from coord.cli.jobs.confirmation import REASON, YES, confirm
 from coord.cli.jobs.removed_options import removed_options, removed_stages
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.jobs.schedule_store import this_person, with_schedules
@@ -36,6 +36,10 @@ _AGAIN = click.option(
     is_flag=True,
     help=f"Start anew, even if that repeats recorded steps of durable functions, {WITH_NEW_KEYS}.",
 )
+_STAGE = click.option("--stage", default="", help="Run only this stage, and none after it.")
+_OUTDATED = click.option(
+    "--outdated", is_flag=True, help="Only due times that have used a run which was repaired later."
+)
 
 
 @click.command(name="run")
@@ -44,6 +48,7 @@ _AGAIN = click.option(
 @param_option
 @click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
 @_AGAIN
+@_STAGE
 @removed_options
 @click.option(
     "--idempotency-key",
@@ -65,8 +70,8 @@ async def run(
     """Start the job or pipeline of a schedule now, paused or not, and print its id.
 
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
-    times do not change. Steps that durable functions have recorded for --due are repeated only with
-    --again: a failed pipeline with such steps is continued, and a successful day is refused.
+    times do not change. A pipeline that has failed for --due is continued, unless --again is given.
+    Without that, a successful day with recorded steps of durable functions is refused.
 
     \b
     Example:
@@ -82,6 +87,7 @@ async def run(
         again=options["again"],
         removed=removed_stages(options),
         idempotency_key=idempotency_key,
+        stage=options["stage"],
     )
     if form is Format.JSON:
         print_json({"name": name, "job": str(job_id)})
@@ -124,10 +130,11 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
 @click.option("--from", "first", metavar="DAY", help="First day or due time. Default: all known.")
 @click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
 @click.option("--holes", is_flag=True, help="Only failed and missing ones.")
+@_OUTDATED
 @write_out(Format.TABLE)
 @with_schedules
 async def intervals(
-    store: ScheduleStore, form: Format, name: str, first: str | None, last: str | None, holes: bool
+    store: ScheduleStore, form: Format, name: str, first: str | None, last: str | None, **only: bool
 ) -> None:
     """List each interval of a schedule with the state of its last run, or as owed or missing.
 
@@ -135,8 +142,9 @@ async def intervals(
     Example:
         coord schedule intervals nightly --from 2026-11-01
         coord schedule intervals nightly --holes -w json
+        coord schedule intervals report --outdated
     """
-    found = await store.intervals(name, first, last, holes=holes)
+    found = await store.intervals(name, first, last, **only)
     if form is Format.JSON:
         print_json({"name": name, "intervals": list(map(interval_json, found))})
     elif form is Format.TABLE:
@@ -152,7 +160,9 @@ async def intervals(
 @click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
 @click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
 @click.option("--missing", is_flag=True, help="Only due times that never had a run.")
+@_OUTDATED
 @_AGAIN
+@_STAGE
 @removed_options
 @click.option(
     "--max-running",
@@ -172,11 +182,11 @@ async def backfill(
 ) -> None:
     """Run a schedule for each due time of a past period, oldest first.
 
-    This includes due times that have already run, unless --failed or --missing is given. Days and
-    times without an offset are in the schedule's zone. More than a hundred runs need confirmation.
-    `coord schedule runs` shows the progress. Steps that durable functions have recorded are
-    repeated only with --again: failed pipelines with such steps are continued, and due times that
-    have succeeded with them are named in a refusal.
+    This includes due times that have already run, unless --failed, --missing or --outdated is
+    given. Days and times without an offset are in the schedule's zone. More than a hundred runs
+    need confirmation. `coord schedule runs` shows the progress. --failed continues failed
+    pipelines. Steps that durable functions have recorded are repeated only with --again: due times
+    that have succeeded with them are named in a refusal.
 
     \b
     Example:
@@ -193,10 +203,57 @@ async def backfill(
         raise click.UsageError("give --from, or only one of --pause, --resume and --cancel")
 
 
+@click.command(name="signal")
+@click.argument("name")
+@click.argument("signal_name", metavar="SIGNAL")
+@click.option("--due", metavar="DAY", required=True, help="The day of the runs, or one due time.")
+@click.option("--message", default="", help="A comment.")
+@write_out()
+@with_schedules
+async def signal(
+    store: ScheduleStore, form: Format, name: str, signal_name: str, due: str, message: str
+) -> None:
+    """Give a SIGNAL to the stages of a schedule's runs for one day, started or not.
+
+    \b
+    Example:
+        coord schedule signal nightly north --due 2026-11-20
+    """
+    await store.signal(name, signal_name, due, message, by=this_person())
+    if form is Format.JSON:
+        print_json({"name": name, "signal": signal_name, "due": due})
+    else:
+        click.echo(f"{name}: signal {signal_name} is set for {due}")
+
+
+@click.command(name="mark-done")
+@click.argument("name")
+@click.option("--due", metavar="DAY", required=True, help="The day or due time, or the first one.")
+@click.option("--to", "last", metavar="DAY", help="Last day or due time, included.")
+@REASON
+@write_out()
+@with_schedules
+async def mark_done(
+    store: ScheduleStore, form: Format, name: str, due: str, last: str | None, reason: str
+) -> None:
+    """Let failed and missing due times count as done, so that what waits for them goes on.
+
+    \b
+    Example:
+        coord schedule mark-done nightly --due 2026-11-20 --reason "all shops were closed"
+    """
+    dues = await store.mark_done(name, due, last, reason=reason, by=this_person())
+    if form is Format.JSON:
+        print_json({"name": name, "dues": [each.isoformat() for each in dues]})
+    else:
+        click.echo(f"{name}: marked as done: {', '.join(due_lines(dues))}")
+
+
 async def _start(
     store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
 ) -> None:
-    selection = {key: options[key] for key in ("first", "last", "failed", "missing", "again")}
+    names = ("first", "last", "failed", "missing", "outdated", "again", "stage")
+    selection = {key: options[key] for key in names}
     schedule = (await store.find(name)).schedule
     selection["params"] = parse_params(options["params"], schedule.params)
     selection["removed"] = removed_stages(options)

@@ -234,11 +234,11 @@ def test_a_stage_can_fail_with_the_run_that_it_waits_for(kit: Kit) -> None:
     assert (run.state, "its run of 2026-01-01 01:00 UTC is failed" in run.error) == ("failed", True)
 
 
-def test_of_an_hourly_schedule_the_run_counts_that_covers_the_due_time(kit: Kit) -> None:
+def test_of_an_hourly_schedule_the_runs_count_that_are_within_the_interval(kit: Kit) -> None:
     app.schedule("etl", "30 * * * *", daily.call("etl"))
     _nightly("report", 2, gate=RunDone("etl"))
     kit.advance(hours=3)
-    assert ran == ["etl 1"] * 3 + ["report 1"]
+    assert ran == ["etl 1", "etl 1", "report 1", "etl 1"]
 
 
 def test_the_stored_forms_stay_readable() -> None:

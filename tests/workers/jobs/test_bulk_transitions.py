@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from coord.client import ops
 from coord.protocol.expansion import expand, expansion_bytes
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ForEach, TxnOp
@@ -61,7 +62,9 @@ def test_a_job_moves_in_bulk_just_if_its_row_is_its_step(options: dict[str, Any]
     assert (row == admit_if(PLACES, ID, parked, job, ()).nested()) is can_admit_many(job, parked)
     lease, records = job.result_ttl_ms and 3, [encode_record(ending, job)]
     (row,) = _rows(end_many(PLACES, "mail", [job.limits], "w", [held], records, lease))
-    assert (row == end_held(PLACES, ID, job, "w", ending, lease).nested()) is can_end_many(job)
+    move, counting = end_held(PLACES, ID, job, "w", ending, lease), PLACES.success_total("mail")
+    steps = [op for op in move.ops if getattr(op, "compare", ()) != (ops.exists(counting),)]
+    assert (row == ops.txn(move.compare, steps)) is can_end_many(job)
 
 
 @pytest.mark.parametrize("options", OPTIONS, ids=str)

@@ -78,5 +78,5 @@ def test_bytes_are_kept_and_what_cannot_apply_or_fit_is_refused() -> None:
         assert kit.schedules.find("s").schedule.pipeline == with_data(b"x")
         with pytest.raises(Misuse, match="queue of a schedule for a pipeline"):
             app.schedule("s", MINUTE, with_data(b"x"), queue="io")
-        with pytest.raises(Misuse, match="32768 are allowed"):
-            app.schedule("s", MINUTE, with_data(bytes(40_000)))
+        with pytest.raises(Misuse, match="458752 are allowed"):
+            app.schedule("s", MINUTE, with_data(bytes(460_000)))

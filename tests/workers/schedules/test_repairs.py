@@ -384,7 +384,7 @@ def test_a_failed_run_is_not_retried_after_another_has_charged_its_day(kit: Kit)
     broken.add(1)
     kit.advance(hours=2)
     broken.clear()
-    run_due()
+    run_due(again=True)
     kit.run()
     failed, good = (each.id for each in app.schedules.runs("s"))
     with pytest.raises(Refused, match=rf"another run since, {good}.*--stage load --again"):
@@ -400,22 +400,24 @@ def test_a_failed_run_is_not_retried_beside_another_that_has_yet_to_charge(kit: 
     kit.advance(hours=2)
     broken.clear()
     (failed,) = app.schedules.runs("s")
-    run_due()
+    run_due(again=True)
     with pytest.raises(Refused, match=r"has another run.*has not ended"):
         app.pipelines.retry(failed.id, overlap=True)
     kit.run()
     assert effects == ["load 1", "charge 1"]
 
 
-@pytest.mark.parametrize("has_steps", [False, True])
+@pytest.mark.parametrize("is_kept", [False, True])
 def test_a_backfill_warns_if_good_jobs_run_again(
-    kit: Kit, caplog: pytest.LogCaptureFixture, has_steps: bool
+    kit: Kit, caplog: pytest.LogCaptureFixture, is_kept: bool
 ) -> None:
-    (declare if has_steps else load_then_bill)()
+    load_then_bill()
     broken.add(1)
     kit.advance(hours=2)
+    if not is_kept:
+        app.pipelines.remove(app.schedules.runs("s")[0].id)
     backfill()
-    assert ("repeats its jobs that have succeeded" in caplog.text) is not has_steps
+    assert ("repeats its jobs that have succeeded" in caplog.text) is not is_kept
 
 
 def _run_of_day(schedules: Any) -> Any:
@@ -455,7 +457,7 @@ def test_a_backfill_leaves_out_a_day_that_a_retry_has_charged_meanwhile(kit: Kit
     failed = app.schedules.runs("s")[0].id
     load_then_bill(Stage("hold", listed(load.call("hold")), gate=Signal("go")))
     holding = app.schedules.run("s", due="2025-12-31")
-    backfill()
+    app.schedules.start_backfill("s", "2026-01-01", "2026-01-01")
     app.pipelines.retry(failed, overlap=True)
     kit.run()
     app.pipelines.signal(holding, "go")
@@ -483,7 +485,7 @@ def fail_twice_before_the_charge(kit: Kit) -> list[str]:
     load_then_bill()
     broken.add(1)
     kit.advance(hours=2)
-    run_due()
+    run_due(again=True)
     kit.run()
     broken.clear()
     return [each.id for each in app.schedules.runs("s")]

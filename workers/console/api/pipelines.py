@@ -103,6 +103,12 @@ class RetryPipeline(Body, frozen=True):
     removed: tuple[str, ...] | None = None
 
 
+class Decision(Body, frozen=True):
+    """Why a job is given up, or a stage is marked as done."""
+
+    reason: str
+
+
 class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A signal to send to the gates of a pipeline."""
 
@@ -239,7 +245,7 @@ async def signal(request: Request, id: Id, body: SignalBody, idempotency_key: st
 async def retry(
     request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
 ) -> ChangedPipeline:
-    """Continue a pipeline that has ended."""
+    """Run the failed jobs of a pipeline again, and whatever has taken their data."""
 
     async def retry(store: PipelineStore) -> None:
         await store.retry(
@@ -248,6 +254,22 @@ async def retry(
 
     await _change(request, body, idempotency_key, console_of(request).pipelines.places.live, retry)
     return ChangedPipeline(id)
+
+
+@operation("POST /pipelines/{id}/stages/{stage}/mark-done")
+async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) -> ChangedPipeline:
+    """Let a failed or waiting stage count as done, so that the stages after it run."""
+    console = console_of(request)
+    await console.pipelines.mark_done(id, stage, body.reason, by=console.user)
+    return ChangedPipeline(id)
+
+
+@operation("POST /jobs/{id}/give-up", answer={"id": str})
+async def give_up_job(request: Request, id: str, body: Decision) -> JsonObject:
+    """Let a pipeline do without a failed job, which then counts as skipped."""
+    console = console_of(request)
+    await console.pipelines.give_up(id, body.reason, by=console.user)
+    return {"id": id}
 
 
 @operation("POST /pipelines/{id}/cancel", released=True, name="cancel_pipeline")

@@ -1,4 +1,4 @@
-"""List the runs of a schedule; start, pause, resume and cancel a backfill."""
+"""List the runs of a schedule; signal a day or mark it as done; control a backfill."""
 
 from datetime import datetime, timedelta
 from functools import partial
@@ -38,7 +38,8 @@ class Period(Body, frozen=True):
 
     `failed` selects those whose last run did not succeed, and `missing` those that had none.
     `again` starts each anew even if that repeats steps of durable functions. `removed` is for the
-    failed pipelines that are continued instead, as in their retry.
+    failed pipelines that are continued instead, as in their retry. `outdated` selects those that
+    have used a run which was repaired later, and `stage` runs only that stage.
     """
 
     first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
@@ -48,6 +49,24 @@ class Period(Body, frozen=True):
     params: JsonObject = msgspec.field(default_factory=dict)
     again: bool = False
     removed: list[str] | None = None
+    outdated: bool = False
+    stage: str = ""
+
+
+class DaySignal(Body, frozen=True):
+    """A signal for the runs of the day or time `due`, with a message for people."""
+
+    name: str
+    due: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
+    message: str = ""
+
+
+class DoneDays(Body, frozen=True):
+    """The days or due times from `first` up to `last` that are to count as done, and why."""
+
+    first: Annotated[str, msgspec.Meta(examples=["2026-01-01"])]
+    reason: str
+    last: str | None = None
 
 
 class NewBackfill(Period, frozen=True):
@@ -64,7 +83,7 @@ class BackfillBody(NewBackfill, frozen=True):
 
 
 class BackfillPlan(msgspec.Struct):
-    """The due times that a backfill would run, also as a text for people."""
+    """Some due times, such as those that a backfill would run, also as a text for people."""
 
     dues: tuple[datetime, ...]
     text: str
@@ -123,6 +142,22 @@ async def show_grid(
     zone, now_unix_ms = schedule.rule.zone, console.schedules.timer.now_unix_ms()
     first = date_of(last, zone, now_unix_ms) - timedelta(days - 1)
     return await read_grid(console, schedule, days_from(first, days, zone))
+
+
+@operation("POST /schedules/{name}/signals", answer={"name": str})
+async def signal_day(request: Request, name: Name, body: DaySignal) -> JsonObject:
+    """Give a signal to the runs of one day, whether they have started or not."""
+    console = console_of(request)
+    await console.schedules.signal(name, body.name, body.due, body.message, console.user)
+    return {"name": name}
+
+
+@operation("POST /schedules/{name}/mark-done")
+async def mark_days_done(request: Request, name: Name, body: DoneDays) -> BackfillPlan:
+    """Let failed and missing due times count as done; return those."""
+    store, user = console_of(request).schedules, console_of(request).user
+    dues = await store.mark_done(name, body.first, body.last, reason=body.reason, by=user)
+    return BackfillPlan(dues, ", ".join(due_lines(dues)))
 
 
 @operation("POST /schedules/{name}/backfill/plan")

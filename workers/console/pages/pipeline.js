@@ -56,7 +56,7 @@ export function view(data, _route, { refresh, draw }) {
           ),
         ),
       ),
-      data.state === "failed" || data.state === "cancelled"
+      ["failed", "cancelled"].includes(data.state) || (data.state === "running" && failedStages(data).length > 0)
         ? actionButton(
             "Retry",
             `${at}/retry`,

@@ -1,0 +1,299 @@
+"""A run waits for what belongs to it: its own night's jobs and signals, and all runs it covers."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from coord.errors import Misuse, Refused
+from coord.workers import (
+    AllOf,
+    App,
+    Arrived,
+    Context,
+    Gate,
+    Kit,
+    NoneDead,
+    NoRetry,
+    PipelineBuilder,
+    QueueSize,
+    RunDone,
+    Signal,
+    all_done,
+)
+from coord.workers.gates import counts
+from coord.workers.gates.run_reads import RunHistory
+
+app = App()
+broken: set[str] = set()
+ran: list[str] = []
+
+
+@app.job
+def work(ctx: Context, name: str) -> None:
+    label = f"{name} {ctx.run.due:%d %H}" if ctx.has_run else name
+    if label in broken:
+        raise NoRetry("broken")
+    ran.append(label)
+
+
+@app.job(queue="rows", result_ttl=0)
+def prepare() -> None:
+    ran.append("prepare")
+
+
+upload = work.options(queue="uploads", result_ttl=0)
+
+
+@pytest.fixture
+def kit() -> Iterator[Kit]:
+    broken.clear()
+    ran.clear()
+    with Kit(app, start="2026-01-01T00:00:30") as kit:
+        yield kit
+
+
+def schedule(name, line, overlap="queue_all", **options):
+    night = PipelineBuilder(name)
+    night.stage(work, **options)(name)
+    app.schedule(name, line, night.build(), overlap=overlap, keep_runs=10)
+
+
+def of(name):
+    return [each.removeprefix(f"{name} ") for each in ran if each.startswith(name)]
+
+
+def shown(name):
+    return "\n".join(app.pipelines.explain(app.schedules.runs(name)[-1].id).lines())
+
+
+def uploading(kit, count, name="upload"):
+    for _ in range(count):
+        upload.enqueue(name)
+    kit.run()
+
+
+@pytest.mark.parametrize("gate", [QueueSize("uploads", 2, "done"), all_done("uploads", 2)])
+def test_each_night_counts_its_own_jobs_without_their_results(kit, gate, monkeypatch) -> None:
+    monkeypatch.setattr(counts, "ENTRIES_KEPT", 2)
+    schedule("load", "0 3 * * *", gate=gate)
+    for night, early in enumerate((2, 1, 0, 5, 0), 1):
+        uploading(kit, early)
+        kit.advance(hours=4)
+        assert len(of("load")) == night - (early < 2)
+        uploading(kit, 2 - early)
+        assert len(of("load")) == night
+        kit.advance(hours=20)
+    assert kit.client.get("coord/group/@count/done/", prefix=True).count <= 4
+    app.schedules.run("load", due="2026-01-02")
+    kit.run()
+    assert of("load")[-1] == "02 03"
+
+
+def test_a_night_that_has_waited_in_vain_keeps_its_count_for_its_repair(kit) -> None:
+    schedule("load", "0 3 * * *", gate=QueueSize("uploads", 2, "done"), gate_timeout="1h")
+    uploading(kit, 1)
+    kit.advance(hours=27, minutes=30)
+    assert "0 of 2" in shown("load")
+    uploading(kit, 2)
+    app.schedules.run("load", due="2026-01-01")
+    kit.run()
+    assert of("load") == ["02 03"]
+    uploading(kit, 3)  # one is for the repair, and two are for the next night
+    kit.advance(days=1)
+    assert of("load") == ["02 03", "01 03", "03 03"]
+
+
+def test_a_dead_job_holds_back_only_its_own_night(kit) -> None:
+    broken.add("bad")
+    uploading(kit, 1, "bad")
+    kit.advance(minutes=1)
+    schedule("load", "0 3 * * *", gate=NoneDead("uploads"), gate_timeout="1h")
+    kit.advance(days=1)
+    uploading(kit, 1, "bad")
+    kit.advance(days=2)
+    app.schedules.run("load", due="2026-01-02")
+    kit.run()
+    assert of("load") == ["01 03", "03 03"]
+
+
+def test_a_gate_that_rearms_counts_since_its_last_opening(kit) -> None:
+    app.gates.set(Gate("rows", all_done("uploads", 2), "rows", "empty"))
+    for night in range(3):
+        work.options(queue="rows").enqueue("row")
+        for _ in range(2):
+            assert ran.count("row") == night
+            uploading(kit, 1)
+    assert ran.count("row") == 3
+
+
+@pytest.mark.parametrize("admit_late", [False, True])
+def test_a_job_comes_first_on_every_night(kit, admit_late) -> None:
+    app.gates.set(
+        Gate("rows", Arrived("rows", prepare.name), "rows", "empty", admit_late=admit_late)
+    )
+    row = work.options(queue="rows")
+    for order in ((row, prepare), (prepare, row), (row, row, prepare)):
+        for job in order:
+            job.enqueue(*(["row"] if job is row else []))
+            kit.advance(hours=1)
+    assert ran == ["prepare", "row", "prepare", "row", "prepare", "row", "row"]
+
+
+def test_a_day_is_signalled_before_or_after_its_run_begins(kit) -> None:
+    schedule("load", "0 3 * * MON-FRI", gate=Signal("north"))
+    app.schedules.signal("load", "north", "2026-01-01")
+    kit.advance(days=2)
+    assert of("load") == ["01 03"]
+    app.schedules.signal("load", "north", "2026-01-02T03:00")
+    kit.run()
+    assert of("load") == ["01 03", "02 03"]
+    with pytest.raises(Misuse, match="not due at 2026-01-03"):
+        app.schedules.signal("load", "north", "2026-01-03")
+    with pytest.raises(Misuse, match="there are: north"):
+        app.schedules.signal("load", "nort", "2026-01-05")
+
+
+def test_a_refusal_names_what_to_write_instead(kit) -> None:
+    with pytest.raises(Misuse, match="write PipelineDone"):
+        app.gates.set(Gate("g", RunDone("etl")))
+    with pytest.raises(Misuse, match="QueueSize"):
+        schedule("load", "@daily", gate=Arrived("rows", "prepare"))
+
+
+def test_a_run_waits_for_more_runs_than_a_history_usually_has(kit) -> None:
+    app.schedule("etl", "0 */2 * * *", work.call("etl"), keep_runs=10)
+    schedule("report", "0 0 * * *", gate=RunDone("etl"))
+    broken.add("etl 01 02")
+    kit.advance(hours=25)
+    assert "11 of 12" in shown("report")
+    assert "its run of 2026-01-01 02:00 UTC is failed" in shown("report")
+    assert (
+        len(app.schedules.mark_done("etl", "2026-01-01T02:00", reason="no orders", by="ann")) == 1
+    )
+    kit.run()
+    assert of("report") == ["02 00"]
+    assert app.schedules.intervals("etl")[0].error == "marked as done by ann: no orders"
+    with pytest.raises(Refused, match="it is done"):
+        app.schedules.mark_done("etl", "2026-01-01T02:00", reason="twice")
+
+
+@pytest.mark.parametrize("hour", [1, 23])
+def test_two_daily_schedules_mean_the_same_day(kit, hour) -> None:
+    schedule("etl", f"0 {hour} * * *")
+    schedule("report", "0 6 * * *", gate=RunDone("etl"))
+    kit.advance(days=2)
+    assert [each.split()[:2] for each in ran] == [
+        [it, day] for day in ("01", "02") for it in ("etl", "report")
+    ]
+
+
+def test_a_run_does_not_wait_for_ever_for_a_time_before_the_other_schedule(kit) -> None:
+    kit.advance(hours=3)
+    schedule("etl", "0 1 * * *")
+    schedule("report", "0 6 * * *", gate=RunDone("etl"))
+    kit.advance(days=2)
+    assert [each.state for each in app.schedules.runs("report")] == ["failed", "done"]
+
+
+@pytest.mark.parametrize("way", ["retry", "run", "backfill"])
+def test_a_day_waits_for_the_day_before_it(kit, way) -> None:
+    schedule("balance", "0 3 * * *", gate=RunDone("balance"))
+    broken.add("balance 02 03")
+    kit.advance(days=4)
+    assert of("balance") == ["01 03"]
+    broken.clear()
+    if way == "retry":
+        app.pipelines.retry(app.schedules.runs("balance")[1].id)
+    elif way == "run":
+        app.schedules.run("balance", due="2026-01-02")
+    else:
+        app.schedules.start_backfill("balance", "2026-01-01", failed=True)
+    kit.run()
+    assert of("balance") == ["01 03", "02 03", "03 03", "04 03"]
+
+
+@pytest.mark.parametrize("stage", ["", "work"])
+def test_runs_that_have_used_a_repaired_day_are_listed_and_redone(kit, stage) -> None:
+    schedule("etl", "0 1 * * *")
+    schedule("balance", "0 3 * * *", gate=AllOf((RunDone("etl", stage), RunDone("balance"))))
+    kit.advance(days=3)
+    assert app.schedules.intervals("balance", outdated=True) == ()
+    app.schedules.run("etl", due="2026-01-02")
+    kit.advance(minutes=1)
+    assert [each.due.day for each in app.schedules.intervals("balance", outdated=True)] == [2, 3]
+    app.schedules.start_backfill("balance", "2026-01-01", outdated=True)
+    kit.advance(minutes=1)
+    assert of("balance")[3:] == ["02 03", "03 03"]
+    assert app.schedules.intervals("balance", outdated=True) == ()
+
+
+@app.job
+def use(ctx: Context, given: None) -> None:
+    ran.append(f"use {ctx.run.due:%d}")
+
+
+def test_one_stage_is_backfilled_alone(kit) -> None:
+    night = PipelineBuilder("etl")
+    fetch = night.stage(work, "fetch")("fetch")
+    night.stage(work, "mail", after=fetch)("mail")
+    app.schedule("etl", "0 1 * * *", night.build())
+    broken.add("fetch 03 01")
+    kit.advance(days=3)
+    app.pipelines.remove(app.schedules.runs("etl")[0].id)
+    night.stage(use)(fetch.result())
+    app.schedule("etl", "0 1 * * *", night.build())
+    ran.clear()
+    broken.clear()
+    app.schedules.start_backfill("etl", "2026-01-01", stage="fetch")
+    kit.run()
+    app.schedules.run("etl", due="2026-01-02", stage="use")
+    kit.run()
+    assert ran == ["fetch 01 01", "fetch 02 01", "fetch 03 01", "use 02"]
+    assert [each.state for each in app.schedules.intervals("etl")] == ["done", "done", "failed"]
+    with pytest.raises(Refused, match="exchanges data"):
+        app.schedules.run("etl", due="2026-01-01", stage="use")
+
+
+def test_what_is_stored_for_counts_and_signals_stays_readable(kit) -> None:
+    schedule("load", "0 3 * * *", gate=AllOf((all_done("uploads", 2), Signal("go"))))
+    kit.run()
+    golden = Path(__file__).parents[2] / "golden" / "openings-1.txt"
+    for line in golden.read_text().splitlines():
+        kit.client.put(*line.split(" ", 1))
+    kit.advance(hours=4)
+    assert "1 of 2" in shown("load")
+    uploading(kit, 1)
+    assert of("load") == ["01 03"]
+
+
+def test_a_wait_that_began_beside_an_older_worker_is_finished(kit) -> None:
+    kit.client.put("coord/worker/older", "{}")
+    schedule("load", "0 3 * * *", gate=QueueSize("uploads", 2, "done"))
+    app.gates.set(Gate("rows", QueueSize("uploads", 2, "done"), "rows", "empty"))
+    work.options(queue="rows").enqueue("row")
+    work.options(queue="uploads").enqueue("upload")
+    kit.advance(hours=4)
+    assert not kit.client.get("coord/group/@opening/", prefix=True).kvs
+    kit.client.delete("coord/group/@count/done/", prefix=True)  # it would have written none
+    kit.client.delete("coord/worker/older")
+    uploading(kit, 1)
+    assert (of("load"), ran.count("row")) == (["01 03"], 1)
+
+
+def test_waiting_stages_are_not_read_for_other_pipelines(kit, monkeypatch) -> None:
+    schedule("etl", "0 1 * * *", gate=Signal("never"))
+    schedule("report", "0 2 * * *", gate=RunDone("etl", "work"))
+    kit.advance(hours=3)
+    reads, honest = [], RunHistory.awaited
+    monkeypatch.setattr(RunHistory, "awaited", lambda *args: reads.append(1) or honest(*args))
+    kit.run()
+    when_idle, other, before = len(reads), PipelineBuilder("other"), ()
+    for number in range(10):
+        before = other.stage(work, f"s{number}", after=before)("other")
+    app.pipelines.start(other.build())
+    kit.run()
+    assert (len(reads), len(ran)) == (2 * when_idle, 10)  # each run of the kit has a new steward
+    app.schedules.signal("etl", "never", "2026-01-01")
+    kit.run()
+    assert of("report") == ["01 02"]

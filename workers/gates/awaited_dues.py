@@ -1,0 +1,45 @@
+"""Decides which due times of a schedule a run waits for. No I/O and no clock."""
+
+from datetime import datetime, time, timedelta
+
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.timetable.timeline import Timeline
+from coord.workers.timetable.times import find_zone, first_shown
+
+DUES_MAX = 10_000  # a history has no more
+DAY_MS_MIN = 22 * 3_600_000  # a night is shorter when the clocks go forward
+DAY_MS_MAX = 26 * 3_600_000
+
+
+def awaited_dues(own: RunInfo, other: Timeline, *, is_own: bool) -> list[int]:
+    """Return up to DUES_MAX + 1 due times of `other`, which `is_own` if it is the run's schedule.
+
+    They are those in the run's interval, or else the last one before it. For the own schedule it is
+    the previous one, and between two schedules with one run a day that of the same day.
+    """
+    start, end = own.previous_unix_ms, own.due_unix_ms
+    if is_own:
+        return [start] if start < end else []
+    within = list(other.interval_starts(start, end, DUES_MAX + 1))
+    length_ms = end - start
+    is_daily = length_ms == 0 or length_ms >= DAY_MS_MIN
+    # Only a change of the clocks gives an interval of one day two daily due times.
+    if is_daily and (len(within) <= 1 or length_ms <= DAY_MS_MAX) and (due := _of_day(own, other)):
+        return [due]
+    if within:
+        return within
+    return [] if (last := other.last_until(end)) is None else [last]
+
+
+def _of_day(own: RunInfo, other: Timeline) -> int | None:
+    """Return the due time on the day of a run, if it is the only one and stands for a whole day."""
+    zone = find_zone(own.zone)
+    first, following = (
+        first_shown(zone, datetime.combine(own.day + timedelta(days), time())) * 1000
+        for days in (0, 1)
+    )
+    starts = other.interval_starts(first - 1, following - 1, 3)
+    # An edit of the rule can give one day a second, shorter interval.
+    whole = [due for due, start in starts.items() if due - start >= DAY_MS_MIN]
+    is_edited = len(starts) == 2 and other.is_edited_between(*starts)
+    return whole[-1] if whole and (len(starts) == 1 or is_edited) else None

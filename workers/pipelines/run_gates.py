@@ -1,0 +1,232 @@
+"""Reads what the gates of some stages wait for outside of their pipeline, to decide or explain.
+
+In the run of a schedule, ended jobs count since the stage last stopped waiting in any run of that
+schedule; see `gates.windows`. Signals may have been given to its day.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+
+import msgspec
+from attrs import evolve, field, frozen
+
+from coord.client import ops
+from coord.protocol.requests import RangeReply, TxnOp
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.workers.gates.condition_reads import Observation, observe
+from coord.workers.gates.condition_watches import Trigger, triggers
+from coord.workers.gates.conditions import (
+    Leaf,
+    LeafState,
+    QueueSize,
+    RunDone,
+    Signal,
+    decode_given,
+    leaves,
+    signal_names_of,
+    signal_state,
+    store_leaves,
+)
+from coord.workers.gates.counts import counting
+from coord.workers.gates.run_reads import RuleVersions, RunHistory
+from coord.workers.gates.windows import (
+    CountedLeaf,
+    Mark,
+    Opening,
+    StoredMark,
+    count,
+    counted_keys,
+    counted_leaves,
+    opening_key,
+    read_mark,
+    success_queues,
+)
+from coord.workers.jobs.intervals import KEPT_MS, KEPT_RUNS_MAX
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.run_info import RunInfo, RunOutcome
+from coord.workers.jobs.transitions import NO_MOVE, Move
+from coord.workers.jobs.unknown_fields import decode_as
+from coord.workers.pipelines.run import Run
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.times import iso
+
+_PASSED = "not counted again for a past due time"
+
+
+@frozen
+class StageObservation(Observation):
+    """What the gate of one stage waits for.
+
+    Attributes:
+        opening: the step that goes with its opening.
+        closing: the step that goes with any other end of its wait.
+        counted: the leaves that count since the last opening.
+    """
+
+    opening: Move = NO_MOVE
+    closing: Move = NO_MOVE
+    counted: frozenset[Leaf] = field(factory=frozenset)
+
+
+def needs_reading(stage: Stage, run: Run) -> bool:
+    """Tell whether the gate of a stage depends on keys outside of its pipeline."""
+    return bool(store_leaves(stage.gate) or (run.schedule and signal_names_of(stage.gate)))
+
+
+def awaiting(places: KeyLayout, pipeline: Pipeline) -> list[TxnOp]:
+    """Return the operations that keep what the runs of a scheduled pipeline will wait for."""
+    queues = success_queues(it for stage in pipeline.stages for it in counted_leaves(stage.gate))
+    awaited = sorted({it.schedule for it in pipeline.store_leaves if isinstance(it, RunDone)})
+    return [*counting(places, queues), *(ops.put(places.awaited_schedule(it)) for it in awaited)]
+
+
+def stage_triggers(places: KeyLayout, stage: Stage, run: Run) -> list[Trigger]:
+    """Return the changes that may open the gate of a stage."""
+    found = [each for leaf in store_leaves(stage.gate) for each in triggers(places, leaf)]
+    if run.schedule and (counted := counted_leaves(stage.gate)):
+        found += (Trigger((counted_keys(places, leaf),)) for leaf in counted)
+        found.append(Trigger((_mark_key(places, run.schedule, stage.name),)))
+    if run.schedule and signal_names_of(stage.gate):
+        found.append(Trigger((places.day_signals(run.schedule),)))
+    return found
+
+
+def signal_prefixes(places: KeyLayout, run: RunInfo) -> tuple[bytes, bytes]:
+    """Return the prefixes of the signals to the day of a run, and to its due time."""
+    prefix = places.day_signals(run.schedule)
+    return prefix + f"{run.day}/".encode(), prefix + f"{iso(run.due_unix_ms)}/".encode()
+
+
+def trimming(places: KeyLayout, run: RunInfo) -> TxnOp:
+    """Return the operation that deletes a schedule's openings from before its history."""
+    kept_ms = min(KEPT_MS, KEPT_RUNS_MAX * (run.due_unix_ms - run.previous_unix_ms))
+    # A run on request may have a short interval, or be for a time after which many have opened.
+    oldest = run.due_unix_ms - (kept_ms if run.cause in ("due", "buffered") else KEPT_MS)
+    first, end = (opening_key(places, run.schedule, each) for each in (0, max(oldest, 1)))
+    return ops.delete(first, range_end=end)
+
+
+def _mark_key(places: KeyLayout, schedule: str, stage: str) -> bytes:
+    return places.openings(schedule) + b"mark/" + stage.encode()
+
+
+class RunGates:
+    """Reads the gates of stages; only that of the steward writes."""
+
+    def __init__(self, client: KeyStore, places: KeyLayout, *, is_steward: bool) -> None:
+        self._client = client
+        self._places = places
+        self._is_steward = is_steward
+        self._rules = RuleVersions(client, places)
+
+    async def read(
+        self, run: Run, stages: Sequence[Stage], now_unix_ms: int
+    ) -> dict[str, StageObservation]:
+        """Return by stage what its gate waits for, all at one revision."""
+        while True:
+            with UntilCompacted():
+                return await self._read(run, stages, now_unix_ms)
+
+    async def _read(
+        self, run: Run, stages: Sequence[Stage], now_unix_ms: int
+    ) -> dict[str, StageObservation]:
+        info = run.info if run.schedule else None
+        marks = {stage.name: await self._mark(info, stage) for stage in stages if info}
+        wanted = dict.fromkeys(leaf for stage in stages for leaf in store_leaves(stage.gate))
+        names = [name for stage in stages for name in signal_names_of(stage.gate)]
+        prefixes = signal_prefixes(self._places, info) if info and names else ()
+        reads = [ops.get(prefix, prefix=True) for prefix in prefixes]
+        found, replies = await observe(
+            self._client, self._places, wanted, now_unix_ms, reads, run=run.info, rules=self._rules
+        )
+        signals: dict[Leaf, LeafState] = {
+            Signal(kv.key.removeprefix(prefix).decode()): signal_state(decode_given(kv.value))
+            for prefix, reply in zip(prefixes, replies, strict=True)
+            if isinstance(reply, RangeReply)
+            for kv in reply.kvs
+        }
+        shared = StageObservation(
+            {**found.states, **signals},
+            found.revision,
+            found.wake_unix_ms,
+            found.impossible,
+            found.guards,
+            blocking=found.blocking,
+        )
+        if info is None:
+            return {stage.name: shared for stage in stages}
+        return {
+            stage.name: await self._in_run(run, info, stage, marks[stage.name], shared, now_unix_ms)
+            for stage in stages
+        }
+
+    async def _mark(self, info: RunInfo, stage: Stage) -> StoredMark | None:
+        if not (counted := counted_leaves(stage.gate)):
+            return None
+        key, began = _mark_key(self._places, info.schedule, stage.name), partial(self._began, info)
+        return await read_mark(
+            self._client, self._places, key, counted, began, is_steward=self._is_steward
+        )
+
+    async def _began(self, info: RunInfo) -> tuple[int, int]:
+        """Return since when a stage without a mark counts, and from which due time on."""
+        history = RunHistory(self._client, self._places, info.schedule, self._rules)
+        created_unix_ms = await history.created_unix_ms()
+        key = self._places.run_outcome(info.schedule, info.number - 1)
+        kv = only(await self._client.get(key))
+        before = decode_as(kv.value, RunOutcome) if kv else None
+        since_unix_ms = before.ended_unix_ms if before else info.previous_unix_ms
+        return max(since_unix_ms, created_unix_ms - 1), created_unix_ms
+
+    async def _in_run(
+        self,
+        run: Run,
+        info: RunInfo,
+        stage: Stage,
+        at: StoredMark | None,
+        found: StageObservation,
+        now_unix_ms: int,
+    ) -> StageObservation:
+        key = opening_key(self._places, info.schedule, info.due_unix_ms, stage.name)
+        opened = Move((), (_storing(key, Opening(now_unix_ms, is_open=True)),))
+        if at is None:
+            has_awaited = any(isinstance(leaf, RunDone) for leaf in leaves(stage.gate))
+            return evolve(found, opening=opened) if has_awaited else found
+        counted, mark = counted_leaves(stage.gate), at.mark
+        kv = only(await self._client.get(key))
+        earlier = decode_as(kv.value, Opening) if kv else None
+        is_past = info.due_unix_ms < mark.number
+        is_repair = run.retries or info.cause in ("run", "backfill")
+        if earlier.is_open if earlier else is_past and is_repair:
+            states = {**found.states, **dict.fromkeys(counted, LeafState(1, 1, by=_PASSED))}
+            return evolve(found, states=states, opening=opened, counted=frozenset(counted))
+        since = await count(self._client, self._places, counted, mark, found.revision, earlier)
+        had = earlier or Opening(0, revisions=(mark.revision, found.revision))
+        taken = {queue: total - mark.done[queue] for queue, total in since.totals.items()}
+        if is_past:  # the rest is for the due times that are to come
+            taken = {it: min(taken[it], _lacking(counted, had, it)) for it in taken}
+        done = {queue: had.done.get(queue, 0) + taken[queue] for queue in taken}
+        revisions = had.revisions if is_past else (had.revisions[0], found.revision)
+        moved = Mark(
+            mark.revision if is_past else found.revision,
+            {queue: mark.done[queue] + taken[queue] for queue in taken},
+            max(mark.number, info.due_unix_ms),
+        )
+        closed = _storing(key, Opening(now_unix_ms, False, done, revisions))
+        return evolve(
+            found,
+            states={**found.states, **since.states},
+            guards=(*found.guards, *since.guards),
+            opening=Move((at.unchanged,), (at.moved(moved), *opened.ops)),
+            closing=Move((at.unchanged,), (at.moved(moved), closed)),
+            counted=frozenset(counted),
+        )
+
+
+def _lacking(counted: Sequence[CountedLeaf], had: Opening, queue: str) -> int:
+    sizes = (it for it in counted if isinstance(it, QueueSize) and it.place == "done")
+    return max(0, max(it.at_least for it in sizes if it.queue == queue) - had.done.get(queue, 0))
+
+
+def _storing(key: bytes, opening: Opening) -> TxnOp:
+    return ops.put(key, msgspec.json.encode(opening))
