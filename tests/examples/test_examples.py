@@ -198,6 +198,13 @@ no job of it had begun
 2026-03-31 00:30:00+02:00 backfill done 48 sold
 2026-04-01 00:30:00+02:00 backfill done 48 sold
 """,
+    "27_nightly_shops.py": """\
+report opens when schedule load has succeeded for this run
+balance: 937
+2026-04-01 north 6
+2026-04-01 south 45
+2026-04-01 west 600
+""",
     "30_any_language.py": """\
 put at revision > 1: True
 watched: plain/greeting hello

@@ -1,0 +1,160 @@
+"""The nightly application gives what a plain loop gives: in the kit, and on real processes."""
+
+import importlib
+import subprocess
+import sys
+from datetime import date, datetime, time, timedelta
+from pathlib import Path
+from random import Random
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from coord.testing.local_cluster import wait_for
+from coord.workers import Kit, State
+
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+BERLIN = ZoneInfo("Europe/Berlin")
+SHOPS = ("north", "south", "west")
+DAY = timedelta(1)
+
+
+@pytest.fixture
+def release(monkeypatch, tmp_path):
+    """Return a function that imports the application anew."""
+    monkeypatch.syspath_prepend(EXAMPLES)
+    monkeypatch.chdir(tmp_path)
+
+    def load():
+        sys.modules.pop("27_nightly_shops", None)
+        return importlib.import_module("27_nightly_shops")
+
+    yield load
+    sys.modules.pop("27_nightly_shops", None)
+
+
+def at(day, hour):
+    return datetime.combine(day, time(hour), BERLIN)
+
+
+def by_a_loop(sales, nights):
+    """Return the reports, balances and invoices for what the shops have sold."""
+    files, invoices, balance, owed = {}, [], 0, dict.fromkeys(SHOPS, 0)
+    for night in nights:
+        orders = sum(range(8, 19)) if (night - DAY).weekday() < 5 else 0
+        files[f"report-{night}"] = orders + sum(sales.get((night, it), 0) for it in SHOPS)
+        files[f"balance-{night}"] = balance = balance + files[f"report-{night}"]
+        owed = {shop: owed[shop] + sales.get((night, shop), 0) for shop in SHOPS}
+        if night.day == 1:
+            invoices += [f"{night} {shop} {owed[shop]}" for shop in SHOPS]
+            owed = dict.fromkeys(SHOPS, 0)
+    return files, invoices
+
+
+def stored(names):
+    sent = Path("invoices").read_text().splitlines()
+    return {name: int(Path(name).read_text()) for name in names}, sorted(sent)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_sixty_nights_give_what_a_plain_loop_gives(release) -> None:  # noqa: C901 - one story
+    shops, luck, sales = release(), Random(1), {}
+    app, nights = shops.app, [date(2026, 2, 21) + n * DAY for n in range(60)]
+    with Kit(app, start=(at(nights[0] - DAY, 8) - timedelta(minutes=15)).isoformat()) as kit:
+
+        def until(moment):
+            kit.advance(ms=round(moment.timestamp() * 1000) - kit.now_unix_ms)
+
+        def upload(night, shop):
+            sales[night, shop] = luck.randrange(100)
+            shops.upload.enqueue(shop, night, str(sales[night, shop]))
+
+        shops.declare()
+        kit.advance(minutes=20)  # the first hour of orders
+        for number, night in enumerate(nights):
+            if number == 30:  # a release, whose jobs have other options
+                shops.parse = shops.parse.options(hard_limit=3600)
+                shops.declare()
+            if luck.random() < 0.2:
+                kit.fail_next(luck.choice((shops.load_orders, shops.report)).name, OSError(), 5)
+            if night == date(2026, 4, 1):
+                kit.fail_next(shops.render.name, OSError(), 13)
+            odd, fate = luck.choice(SHOPS), luck.choice(("fine",) * 3 + ("late", "bad", "missing"))
+            for shop, hour in zip(SHOPS, sorted(luck.choices((0, 1, 4, 5), k=3)), strict=True):
+                until(at(night, hour))
+                if shop != odd or fate == "fine":
+                    upload(night, shop)
+                elif fate == "bad":
+                    shops.upload.enqueue(shop, night, "many")
+            until(at(night, 7) + timedelta(minutes=40))
+            if fate in ("late", "bad"):
+                upload(night, odd)
+            for _ in range(3):  # a repair lets further jobs run, which may fail too
+                kit.advance(minutes=10)
+                for dead in kit.jobs("default", State.DEAD):
+                    repair(app, luck, dead, night, is_missing=fate == "missing")
+                    kit.run()
+        for name in ("load", "orders", "report", "balance", "invoices"):
+            assert app.schedules.intervals(name, holes=True, outdated=True) == ()
+    files, invoices = by_a_loop(sales, nights)
+    assert stored(files) == (files, invoices)
+
+
+def repair(app, luck, dead, night, *, is_missing):
+    way = luck.choice(("job", "run", "backfill"))
+    if dead.job.name.endswith("parse") and is_missing:
+        app.pipelines.give_up(dead.id, "the shop was closed")
+    elif not dead.job.name.endswith("parse") or way == "job":
+        app.jobs.replay(dead.id)
+    elif way == "run":
+        app.schedules.run("load", due=night)
+    else:
+        app.schedules.start_backfill("load", night, failed=True)
+
+
+@pytest.mark.integration
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_three_nights_on_real_workers_that_are_killed(release, environment, monkeypatch) -> None:
+    monkeypatch.setenv("COORD_ENDPOINTS", environment["COORD_ENDPOINTS"])
+    environment["PYTHONPATH"] += f":{EXAMPLES}"
+    shops, sales, workers = release(), {}, []
+    app, nights = shops.app, [date(2024, 3, 30) + n * DAY for n in range(3)]
+    command = [sys.executable, "-m", "coord.cli", "worker", "start", "-A", "27_nightly_shops:app"]
+
+    def start_worker():
+        options = ["-Q", "default,uploads", "-c", "1", "--ttl", "3", "-n", f"w{len(workers)}"]
+        workers.append(subprocess.Popen([*command, *options], env=environment))
+
+    def await_file(name):
+        wait_for(Path(name).exists, 150, lambda: f"no {name}")
+
+    try:
+        shops.declare()
+        for name in ("load", "orders", "report", "balance", "invoices"):
+            app.schedules.pause(name)  # the present stays out of it
+        for number, night in enumerate(nights):
+            sales |= {(night, shop): number * 10 + at for at, shop in enumerate(SHOPS)}
+            for shop in SHOPS:  # the night is long past, so its load does not wait for uploads
+                shops.write(f"upload-{night}-{shop}", sales[night, shop])
+        start_worker()
+        for name in ("balance", "report", "load"):
+            app.schedules.start_backfill(name, nights[0], nights[-1])
+        app.schedules.start_backfill("orders", nights[0] - DAY, nights[0], max_running=0)
+        for night in nights[:2]:
+            await_file(f"sales-{night}")
+            workers[-1].kill()
+            start_worker()
+        await_file(f"balance-{nights[-1]}")
+        app.schedules.mark_done("load", "2024-03-02", "2024-03-29", reason="before the shops")
+        app.pipelines.wait(app.schedules.run("invoices", due=nights[-1]), timeout=150)
+    finally:
+        for worker in workers:
+            worker.kill()
+            worker.wait()
+        for name in ("load", "orders", "report", "balance", "invoices"):
+            app.schedules.forget(name)
+        app.close()
+    files, invoices = by_a_loop(sales, nights)
+    assert stored(files) == (files, invoices)
