@@ -16,7 +16,7 @@ from coord.simulation.cluster.report import tell_campaign, tell_run
 from coord.simulation.jobs.combinations.coverage import PAIR, pair_name, table, uncovered
 from coord.simulation.jobs.combinations.features import REFUSED, check_refused
 from coord.simulation.jobs.combinations.plan import draw_plan
-from coord.simulation.jobs.combinations.repairs import run_repairs
+from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.simulation.jobs.combinations.run import run_seed
 
 _REPLAY = "python -m coord.simulation.jobs.combinations --seed {seed} --plan --trace"
@@ -31,17 +31,17 @@ _SEEDS_FOR_ALL_PAIRS = 1_000  # with fewer, rare pairs may not meet
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
 @click.option("--plan", is_flag=True, help="With --seed: print what was drawn for it first.")
 @click.option("--repairs", is_flag=True, help="Repair failed nights and schedules instead.")
+@click.option("--gated", is_flag=True, help="Run gated schedules over several nights instead.")
 def main(
-    seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, repairs: bool
+    seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, **stories: bool
 ) -> None:
     """Run jobs with a combination of features and faults chosen by a seed, and check them."""
-    if repairs and seed is not None:
-        sys.exit(tell_run(run_repairs(seed, click.echo if trace else None)))
-    if repairs:
-        repaired = run_seeds(run_repairs, range(first, first + seeds), jobs)
-        sys.exit(
-            tell_campaign(repaired, seeds, _REPLAY.replace("--plan", "--repairs"), lambda _: [])
-        )
+    for name, story in (("repairs", run_repairs), ("gated", run_gated)):
+        if stories[name] and seed is not None:
+            sys.exit(tell_run(story(seed, click.echo if trace else None)))
+        if stories[name]:
+            told, replay = run_seeds(story, range(first, first + seeds), jobs), f"--{name}"
+            sys.exit(tell_campaign(told, seeds, _REPLAY.replace("--plan", replay), lambda _: []))
     if seed is not None:
         if plan:
             click.echo("\n".join(draw_plan(seed).lines()))

@@ -47,7 +47,8 @@ class Intervals:
         self._is_broken = True
         self._started: dict[int, RunInfo] = {}
         self._loaded: list[RunInfo] = []
-        self._too_early: list[str] = []
+        self._reports: list[tuple[RunInfo, set[int]]] = []
+        """Each report with the due times that were loaded when it ran."""
 
     def __str__(self) -> str:
         return f"overlap of the load: {self._overlap.value}; edited: {self._is_edited}"
@@ -72,9 +73,19 @@ class Intervals:
 
         @app.job(name="report")
         async def report(ctx: Context) -> None:
-            due = ctx.run.due_unix_ms
-            if not any(run.previous_unix_ms < due <= run.due_unix_ms for run in self._loaded):
-                self._too_early.append(f"the report of {ctx.run} has run before its load")
+            self._reports.append((ctx.run, {run.due_unix_ms for run in self._loaded}))
+
+    @property
+    def _too_early(self) -> list[str]:
+        """The reports that lacked a load of their interval, or else the last one before it."""
+        regular = (it for it in self._started.values() if it.cause in ("due", "buffered"))
+        dues, found = sorted(run.due_unix_ms for run in regular), []
+        for report, loaded in self._reports:
+            until = [due for due in dues if due <= report.due_unix_ms]
+            within = [due for due in until if due > report.previous_unix_ms]
+            if not loaded or not loaded.issuperset(within or until[-1:]):
+                found.append(f"the report of {report} has run before its load")
+        return found
 
     async def live(self, store: ScheduleStore) -> None:
         """Let the schedules run, repair them, and check that the time is covered.

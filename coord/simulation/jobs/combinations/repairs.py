@@ -1,4 +1,4 @@
-"""Runs one seed of the scenario "repairs": `nights` or `intervals`, while workers die."""
+"""Runs one seed of a story while workers die: `nights`, `intervals` or `gated_nights`."""
 
 import asyncio
 import contextlib
@@ -6,6 +6,7 @@ import logging
 import time
 import traceback
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
 import attrs
@@ -17,6 +18,7 @@ from coord.simulation.cluster.loop_process import LoopProcess
 from coord.simulation.cluster.schedule import Schedule, Trace
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.fleet import Fleet
+from coord.simulation.jobs.combinations.gated_nights import GatedNights
 from coord.simulation.jobs.combinations.history import PLACES, History
 from coord.simulation.jobs.combinations.intervals import Intervals
 from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
@@ -27,11 +29,14 @@ from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.jobs.schedule_rules import check_books
 from coord.workers.facade.app import App
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 
 _BAD_NIGHT_MS = 2_500  # until then, no fault strikes
 _RUN_MS_MAX = 90_000
+_GATED_MS_MAX = 25_000  # its schedules go on firing while it waits
+_Story = Nights | Intervals | GatedNights
 
 
 @attrs.define
@@ -44,17 +49,32 @@ class _Release:
 
 def run_repairs(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
     """Run one seed: pipelines if it is even, and schedules if it is odd; see `run.run_seed`."""
+    story = Intervals if seed % 2 else partial(Nights, bad_night_ms=_BAD_NIGHT_MS)
+    return _run(_draw(seed, is_early=bool(seed % 2)), story, show)
+
+
+def run_gated(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
+    """Run one seed of `gated_nights`; see `run.run_seed`."""
+    plan = _draw(seed, is_early=True)
+    seats = tuple(attrs.evolve(it, queues=("default", "uploads", "rows")) for it in plan.seats)
+    return _run(attrs.evolve(plan, seats=seats), GatedNights, show)
+
+
+def _run(
+    plan: Plan, story: Callable[[Record], _Story], show: Callable[[str], None] | None
+) -> Outcome:
+    seed = plan.seed
     started, schedule, failure = time.monotonic(), Schedule(seed, Trace(show)), ""
 
     def note(events: tuple[Event, ...]) -> None:
         for event in events:
             schedule.note(f"{event.kv.mod_revision}: {event.kind.name.lower()} {event.kv.key!r}")
 
-    record = Record(_draw(seed), schedule, TimedCluster(schedule, note), History())
+    record = Record(plan, schedule, TimedCluster(schedule, note), History())
     logging.disable(logging.ERROR)  # jobs die on purpose
     try:
         with capture_logs():
-            _play(record)
+            _play(record, story(record))
     except Violation as violation:
         failure = f"Violation: {violation}"
     except (Exception, asyncio.CancelledError):  # noqa: BLE001 - it has ended a process: a finding
@@ -65,11 +85,11 @@ def run_repairs(seed: int, show: Callable[[str], None] | None = None) -> Outcome
     return Outcome(seed, failure, dict(record.counts), digest, time.monotonic() - started)
 
 
-def _draw(seed: int) -> Plan:
+def _draw(seed: int, *, is_early: bool) -> Plan:
     luck = Random(f"{seed}/repairs")
     seat = Seat(("default",), slots=6, ahead=0, fair=True, ttl_ms=900, is_old=False)
     seats = (seat,) * luck.choice((1, 1, 2))
-    first_ms, span_ms = (0, 3_000) if seed % 2 else (_BAD_NIGHT_MS, 900)
+    first_ms, span_ms = (0, 3_000) if is_early else (_BAD_NIGHT_MS, 900)
     faults = tuple(
         Fault(
             first_ms + luck.randrange(span_ms),
@@ -82,9 +102,8 @@ def _draw(seed: int) -> Plan:
     return attrs.evolve(draw_plan(seed), seats=seats, faults=faults)
 
 
-def _play(record: Record) -> None:
+def _play(record: Record, story: _Story) -> None:
     schedule, user = record.schedule, LoopProcess("user", record.schedule)
-    story = Intervals(record) if record.plan.seed % 2 else Nights(record, _BAD_NIGHT_MS)
     schedule.note(f"{story}\n{record.plan.faults}")
     site = (
         LinkedClient(record.cluster, schedule, user, schedule.stream("user")),
@@ -101,9 +120,11 @@ def _play(record: Record) -> None:
         closing.callback(user.kill)
         if isinstance(story, Nights):
             user.start(story.live(PipelineStore(*site)))
+        elif isinstance(story, GatedNights):
+            user.start(story.live(JobStore(*site)))
         else:
             user.start(story.live(ScheduleStore(*site)))
         while not user.ended:
-            if not schedule.step(_RUN_MS_MAX):
+            if not schedule.step(_GATED_MS_MAX if isinstance(story, GatedNights) else _RUN_MS_MAX):
                 raise Violation(f"the user still waits: {user.tasks}")
     check_books(record.cluster.log, PLACES.space)

@@ -2,14 +2,14 @@
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from coord.simulation.jobs.combinations.repairs import run_repairs
+from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.workers.child.attempt import Execution
-from coord.workers.gates import condition_reads
+from coord.workers.gates import condition_reads, gate_windows, windows
 from coord.workers.jobs import durable, transitions
 from coord.workers.pipelines import journals, retry_plan
 from coord.workers.schedules import firing, plan, repairs
@@ -29,6 +29,20 @@ def test_a_few_seeds_end_with_the_data_of_a_good_night() -> None:
     assert min(totals["nights: retries"], totals["intervals: repaired"]) > 0
 
 
+def test_a_few_seeds_of_gated_nights_wait_for_what_is_their_own() -> None:
+    assert [run_gated(seed).failure for seed in range(3)] == [""] * 3
+
+
+def test_a_count_of_all_nights_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    honest = windows.count
+
+    def from_the_start(client: Any, places: Any, counted: Any, _: Any, *rest: Any) -> Any:
+        return honest(client, places, counted, windows.Mark(0), *rest)
+
+    monkeypatch.setattr(gate_windows, "count", from_the_start)
+    assert "has begun without ('upload'" in run_gated(0).failure
+
+
 def _an_early_return_counts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Execution, "_may_be_cut_short", lambda self: self.context.stopping)
 
@@ -39,12 +53,7 @@ def _a_stopped_function_loses_its_journal(patch: pytest.MonkeyPatch) -> None:
 
 
 def _later_stages_keep_their_results(patch: pytest.MonkeyPatch) -> None:
-    honest = retry_plan._outdated
-
-    def outdated(*args: Any) -> Iterator[tuple[str, str]]:
-        return (each for each in honest(*args) if each[0] == "tidy" or "follows" not in each[1])
-
-    patch.setattr(retry_plan, "_outdated", outdated)
+    patch.setattr(retry_plan, "_sources", lambda _, stage: ((name, "") for name in stage.awaits))
 
 
 def _what_was_removed_stays_so(patch: pytest.MonkeyPatch) -> None:
