@@ -28,6 +28,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.schedules.settings import with_settings
+from coord.workers.testing.kit_flows import NotDeterministic
 
 KEYS = {1: bytes(32)}
 GOLDEN = Path(__file__).parents[2] / "golden/sealed-call-1.json"
@@ -113,7 +114,13 @@ def test_a_durable_function_takes_only_encrypted_signals(kit):
     handle = approve.enqueue("ann")
     plain = SentSignal(msgspec.msgpack.encode("forged"))
     kit.client.txn(success=[FlowKeys(app.places, handle.id).sending("text", plain)])
-    kit.run()
+    with pytest.raises(NotDeterministic, match=r"suspended: .* requires encryption"):
+        kit.run()
+    assert ran == []
+
+
+def test_a_durable_function_takes_an_encrypted_signal(kit):
+    handle = approve.enqueue("ann")
     handle.signal("text", "secret")
     handle.result()
     assert ran == [("ann", "secret")]
