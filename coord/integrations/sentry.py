@@ -22,7 +22,7 @@ from coord.workers.app.context import Context, Retry, Suspension
 from coord.workers.app.hooks import EndedJob, Hooks, Loss, RunningStep
 from coord.workers.errors import SoftLimitExceeded
 from coord.workers.jobs.encoded import described, described_args
-from coord.workers.jobs.headers import SCHEDULE_RULE, trace_id_of
+from coord.workers.jobs.headers import SCHEDULE_JITTER, SCHEDULE_RULE, trace_id_of
 from coord.workers.jobs.job import Job, JobId, own_args, wait_ms
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
@@ -295,6 +295,8 @@ def _config_of(job: Job) -> dict[str, Any] | None:
         return None
     limit_ms = _runtime_ms(job)
     config: dict[str, Any] = {"max_runtime": math.ceil(limit_ms / _MINUTE_MS)} if limit_ms else {}
+    if (jitter_ms := job.headers.get(SCHEDULE_JITTER, "")).isdecimal():
+        config["checkin_margin"] = math.ceil(int(jitter_ms) / _MINUTE_MS) + 1  # Sentry's own is 1
     if isinstance(rule, Cron) and len(rule.line.split()) <= _CRON_FIELDS:
         line = debian_line(rule.line)
         return config | {"schedule": {"type": "crontab", "value": line}, "timezone": rule.zone}

@@ -234,6 +234,15 @@ def test_a_monitor_gets_two_check_ins_for_each_due_time(sent):
     )
 
 
+def test_the_margin_of_a_monitor_covers_the_jitter(sent):
+    app = App(hooks=[Sentry(monitors=True)])
+    call = app.job(name="f")(lambda: None).call()
+    with Kit(app) as kit:
+        app.schedule("nightly", "0 3 * * *", call, jitter="20m")
+        kit.advance(days=1)
+    assert sent("check_in")[0]["monitor_config"]["checkin_margin"] == 21
+
+
 @pytest.mark.parametrize("how", ["result", "retry", "limit", "hook", "raise"])
 def test_each_way_to_die_gives_one_event_and_a_failed_check_in(sent, how):
     class Outer(Hooks):

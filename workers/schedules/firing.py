@@ -19,7 +19,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
-from coord.workers.jobs.headers import SCHEDULE_RULE
+from coord.workers.jobs.headers import SCHEDULE_JITTER, SCHEDULE_RULE
 from coord.workers.jobs.intervals import KEPT_RUNS_MAX, Interval, started_id
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lookup import range_replies
@@ -326,6 +326,7 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
     whole = queue_limit(schedule.queue)
     if known.queue_limited and whole not in limits:
         limits = (*limits, whole)
+    jitter = {SCHEDULE_JITTER: str(schedule.jitter_ms)} if schedule.jitter_ms else {}
     return msgspec.structs.replace(
         job,
         tags=(*job.tags, *_tags(schedule, fire)),
@@ -334,7 +335,7 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
         unique="" if overlap else unique_of(schedule.name),
         limits=limits,
         needs_hooks=True,
-        headers=job.headers | {SCHEDULE_RULE: rule_header(schedule.rule)},
+        headers=job.headers | {SCHEDULE_RULE: rule_header(schedule.rule)} | jitter,
     )
 
 
