@@ -14,7 +14,7 @@ import coord
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing import started_cluster
 from coord.testing.local_cluster import stop, wait_for
-from coord.workers import Flow, Kit, LifecycleEvent, Pipeline, Stage, Unique, listed
+from coord.workers import Flow, Kit, LifecycleEvent, Pipeline, Signal, Stage, Unique, listed
 from tests.docs.command_lines import CommandLines
 from tests.docs.pages import ROOT
 from tests.docs.stubs import job, steps
@@ -133,9 +133,11 @@ def test_examples_run_on_a_waiting_job(line, kit, shell):
 def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
     shop.nightly = Pipeline("nightly", (Stage("load", listed(shop.publish.call())),))
     monkeypatch.setitem(sys.modules, "reports", shop)
-    if "retry" in line or "remove" in line:
+    if re.search("retry|remove|give-up|mark-done", line):
         Path("nightly.yaml").write_text(NIGHTLY % "broken")
     started = shell("pipeline start nightly.yaml")
+    if "give-up" in line:
+        started = next(shop.app.pipelines.failures(started, "parse")).job
     if "wait" in line:
         shell("pipeline signal ID release", job=started)
     shell(line, job=started)
@@ -147,6 +149,9 @@ def test_examples_run_on_a_schedule(line, kit, shop, shell):
     for hour in range(4):
         shell(f"schedule set report --cron '0 {hour} * * *' --job send to=ann")
     shop.app.schedule("nightly", "@daily", shop.publish.call(), params={"region": "eu"})
+    if "signal" in line:
+        gated = Stage("load", listed(shop.publish.call()), gate=Signal("north"))
+        shop.app.schedule("nightly", "@daily", Pipeline("nightly", (gated,)))
     if "--cancel" in line:
         shell("queue pause default", "schedule backfill nightly --from 2026-11-01")
     shell(line)

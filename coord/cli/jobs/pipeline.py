@@ -289,7 +289,7 @@ async def mark_done(
 
     \b
     Example:
-        coord pipeline mark-done ID load --reason "loaded by hand"
+        coord pipeline mark-done ID parse --reason "parsed by hand"
     """
     removed = removed_stages(options)
     await _pipelines(store).mark_done(id_, stage, reason, by=this_person(), removed=removed)
