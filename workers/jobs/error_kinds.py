@@ -56,7 +56,7 @@ class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
 
 def kind_of(job: Job) -> ErrorKind:
     """Return the kind of a job's last error."""
-    cause = _last(job).cause
+    cause = last_failure(job).cause
     line = short_headline(cause, 5 * TEXT_CHARS_MAX)
     start = found.end() if (found := _EXCEPTION.match(line)) else 0
     message = _template(line[start:], keeps_quotes=line.startswith(_ABOUT_CODE))
@@ -81,7 +81,7 @@ def _template(message: str, *, keeps_quotes: bool) -> str:
 
 def error_entry(places: KeyLayout, job_id: JobId, job: Job, state: State) -> Put:
     """Return the entry of a job that is DEAD, or waits for its next attempt (LATER)."""
-    kind, unix_ms = kind_of(job), max(_last(job).ended_unix_ms, 0)
+    kind, unix_ms = kind_of(job), max(last_failure(job).ended_unix_ms, 0)
     prefix = places.errors_of(job_id.queue, kind.hash) + state.value.encode()
     return ops.put(
         b"%s/%016x/%s" % (prefix, unix_ms, job_id.item.encode()), msgspec.json.encode(kind)
@@ -99,7 +99,8 @@ def is_retrying(job: Job) -> bool:
     return job.failed_step is not None or (attempts.used(job) > 0 and bool(job.history))
 
 
-def _last(job: Job) -> Attempt:
+def last_failure(job: Job) -> Attempt:
+    """Return the attempt by which a job is listed; one without a cause if it has none."""
     if job.failed_step is not None and not attempts.used(job):
         return job.failed_step
     return job.history[-1] if job.history else _NO_ATTEMPT

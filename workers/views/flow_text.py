@@ -181,6 +181,10 @@ def journal_lines(view: FlowView, *, full: bool = False) -> Iterator[str]:
             padded = (cell.ljust(width) for cell, width in zip(cells, widths, strict=True))
             yield f"  {'  '.join(padded)}".rstrip()
     yield from waits(view)
+    if (job := view.found.job) and job.failed_step and view.found.state is State.LATER:
+        cause = job.failed_step.cause
+        cause = view.codecs.decode_output(job.name, cause) if view.codecs else cause
+        yield from (f"  {line}" for line in described(cause).splitlines())
 
 
 def _calls(view: FlowView) -> int:

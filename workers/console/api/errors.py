@@ -12,6 +12,7 @@ from coord.workers.console.operation import JsonObject, Operation, operation
 from coord.workers.flows.suspensions import suspended_groups
 from coord.workers.jobs.encoded import described
 from coord.workers.jobs.error_groups import KINDS_MAX, checked_groups, counts_between, jobs_of
+from coord.workers.jobs.error_kinds import last_failure
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
 from coord.workers.jobs.states import State
@@ -71,8 +72,7 @@ async def list_errors(
 async def show_cause(request: Request, id: Id) -> dict[str, str]:
     """Return the last error of a job with its traceback; "" if the job is gone."""
     found = await find(console_of(request).jobs.site, JobId.parse(id))
-    history = found.job.history if found and found.job else ()
-    return {"cause": described(history[-1].cause) if history else ""}
+    return {"cause": described(last_failure(found.job).cause) if found and found.job else ""}
 
 
 def _change(verb: str, action: Action) -> Operation:

@@ -96,7 +96,7 @@ def doubt_about(job: str, head: Head, line: str, fault: str) -> Doubt:
     """Return the question whether to drop a signal that cannot be read."""
     cause = f"the signal {head.name!r} cannot be read at {line}"
     note = (
-        f"{cause}: {fault}. It was sent by {head.signal.by}. Deploy code that reads it, or use "
-        f"`coord job resolve {job} drop` to wait for the next"
+        f"{cause}: {fault}. It was sent by {head.signal.by or 'somebody'}. Deploy code that reads "
+        f"it, or use `coord job resolve {job} drop` to wait for the next"
     )
     return Doubt(resolution_name("signal", "", head.key), "drop", line, cause, note)
