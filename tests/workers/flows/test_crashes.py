@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, TypeVar
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -83,12 +84,15 @@ class World(LocalClient):
     async def working(self, name: str = "w") -> AsyncIterator[None]:
         crew = PoolSettings("inline:app", slots=8)
         pool = InlineChildPool(crew, self.timer, KitFunctions(self.shop.app, self.timer), None)
-        worker = Worker(self, WorkerSettings(name, crew), self.timer, crew=pool, draw=lambda: 0.0)
+        # The end of its lease stands for its death, so it neither keeps nor regains any job.
+        settings = WorkerSettings(name, crew, stop_at_lease_end=True)
+        worker = Worker(self, settings, self.timer, crew=pool, draw=lambda: 0.0)
         running = asyncio.create_task(worker.run())
         self.worker, self.running = worker, running
         try:
             async with asyncio.timeout(PATIENCE_S):
-                yield
+                with patch("coord.workers.worker.session.reclaim", AsyncMock(return_value={})):
+                    yield
         finally:
             worker.shutdown.request(Urgency.NOW)
             await running

@@ -215,13 +215,12 @@ async def test_lost_workers_count_against_the_step_and_undo_nothing(shop: Shop) 
     def work(flow: Any) -> None:
         shop.note(flow.attempt)
         assert flow.key
+        world.crash_before(b"/work#1")
 
     async def order(flow: Any) -> None:
         flow.undo(shop.note, "undone")
         await do(flow.options(max_attempts=3).step(work, flow))
 
-    for _ in range(3):
-        world.crash_before(b"/work#1")
     await world.start(order, max_attempts=2)
     async with world.working():
         assert "is in doubt" in await suspended(world)
