@@ -180,3 +180,15 @@ async def test_the_async_kit_reports_unnoticed_failures():
     with pytest.raises(UnnoticedFailure, match="KeyError"):
         async with AsyncKit(app, eager=True, check_failures=True):
             await invoice.enqueue_async("tea")
+
+
+def test_what_the_steward_reads_does_not_count_as_a_look():
+    def forgetful():
+        with Kit(app, check_failures=True) as kit:
+            invoice.enqueue("tea")
+            kit.run()
+            app.jobs.pause("default")
+            kit.advance(seconds=1)  # makes the retry ready
+
+    with pytest.raises(UnnoticedFailure, match="KeyError"):
+        forgetful()
