@@ -160,7 +160,8 @@ class Intervals:
         if failed:
             dues = await store.start_backfill("load", iso(failed[0].due_unix_ms), failed=True)
             self._record.counts["intervals: repaired"] += len(dues)
-        reports = {each.state for each in await store.runs("report")}
+        # After an early edit, the first report may have no load at all, and must then say so.
+        reports = {it.state for it in await store.runs("report") if "did not exist" not in it.error}
         return not failed and states <= {"done", "missing"} and reports <= {"done"}
 
     def _check(self, began_unix_ms: int) -> None:

@@ -89,6 +89,10 @@ def _a_failed_day_is_charged_again(patch: pytest.MonkeyPatch) -> None:
     async def has_no_notes(*_: object) -> dict[int, bool]:
         return {}
 
+    async def starts_anew(_: object, __: object, record: object) -> object:
+        return record
+
+    patch.setattr(repairs.Repairs, "_repaired", starts_anew)
     patch.setattr(repairs, "found_steps", has_none)
     patch.setattr(repairs, "noted_steps", has_no_notes)
 
