@@ -27,10 +27,10 @@ class World(Protocol):
         """Run everything that can run now, in eager mode."""
 
 
-def _eager(method: Method) -> Any:
-    @functools.wraps(method)
+def _eager(name: str) -> Any:
+    @functools.wraps(getattr(JobStore, name))
     async def call(self: "KitStore", *args: Any, **kwargs: Any) -> Any:
-        answer = await method(self, *args, **kwargs)
+        answer = await getattr(JobStore, name)(self, *args, **kwargs)  # a test may patch it
         await self.world.run_if_eager()
         return answer
 
@@ -41,10 +41,10 @@ class KitStore(DrivenStore):
     """See JobStore."""
 
     world: World
-    enqueue = _eager(JobStore.enqueue)
-    enqueue_many = _eager(JobStore.enqueue_many)
-    signal = _eager(JobStore.signal)
-    signal_or_start = _eager(JobStore.signal_or_start)
+    enqueue = _eager("enqueue")
+    enqueue_many = _eager("enqueue_many")
+    signal = _eager("signal")
+    signal_or_start = _eager("signal_or_start")
 
     async def awaited(self, work: Coroutine[Any, Any, T]) -> T:
         """See DrivenStore."""
