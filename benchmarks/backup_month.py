@@ -190,7 +190,7 @@ def main(days: int, every: int, old: str | None, part: tuple[str, int, int, int]
         click.echo(json.dumps(found))
         return
     here = str(Path(__file__).parents[1])
-    runs = [("old", old), ("this, first run", here)] * bool(old) + [("this", here)]
+    runs = [("old", old or ""), ("this, first run", here)] * bool(old) + [("this", here)]
     # It ends shortly before the next snapshot, when a restore has most to read.
     length_ms = (days + len(runs) + 1) * DAY_MS - HOUR_MS
     start_ms, end = int(time.time() - 3600) * 1000 - length_ms, length_ms // 1000 // every

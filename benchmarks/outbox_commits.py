@@ -1,9 +1,10 @@
 """What a transaction with one job costs an application that enqueues it right after the commit.
 
-    python -m benchmarks.outbox_commits [--beside OTHER/.venv/bin/python] [--rounds 5]
+    python -m benchmarks.outbox_commits [--beside OTHER/.venv/bin/python] [--rounds 5] [--rows 5000]
 
 On PostgreSQL and one member, without a relay. With --beside, another installation of coord takes
-turns with this one.
+turns with this one. With --rows, it measures only the commit of so many jobs, with unique keys for
+psycopg.
 """
 
 import json
@@ -16,22 +17,27 @@ import time
 import uuid
 from collections import defaultdict
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import click
 
 COMMITS = 40
 
 
-def writers(port: int) -> dict[str, Callable[[], object]]:
-    """Return a function for each library that commits one job, and enqueues it."""
+def writers(port: int, rows: int) -> dict[str, Callable[[], object]]:
+    """Return a function for each library that commits one job, and enqueues it.
+
+    With `rows`, they add so many, and return the function that commits.
+    """
     import django
     import psycopg
     import sqlalchemy
     from django.conf import settings
     from django.db import transaction
 
-    from coord.workers import App, Outbox, Relay
+    from coord.workers import App, Outbox, Relay, Unique
 
     url = f"postgresql://test@127.0.0.1:{port}/postgres"
     database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "test"}
@@ -41,6 +47,8 @@ def writers(port: int) -> dict[str, Callable[[], object]]:
 
     app = App(space=f"{uuid.uuid4().hex}/")
     outbox, ship = Outbox(app), app.job(name="ship")(lambda order: None)
+    with psycopg.connect(url) as connection:  # each installation has its own trigger
+        connection.execute("DROP TABLE IF EXISTS coord_outbox")
     Relay(outbox, url).create_table()
     engine = sqlalchemy.create_engine(url.replace(":", "+psycopg:", 1))
     plain = psycopg.connect(url)
@@ -59,20 +67,36 @@ def writers(port: int) -> dict[str, Callable[[], object]]:
         plain.commit()
         pending.enqueue()
 
+    def many_with_django() -> Callable[[], object]:
+        block = ExitStack()
+        block.enter_context(transaction.atomic())
+        for order in range(rows):
+            enqueue_in_transaction(ship, order)
+        return block.close
+
+    def many_with_psycopg() -> Callable[[], object]:
+        outbox.add(plain, ship.call(0))
+        plain.execute("ANALYZE coord_outbox")  # nearly empty, as a relay keeps it
+        for order in range(rows):
+            outbox.add(plain, ship.options(unique=Unique(key="{order}")).call(order))
+        return plain.commit
+
+    if rows:
+        return {"psycopg": many_with_psycopg, "Django": many_with_django}
     return {"Django": with_django, "SQLAlchemy": with_sqlalchemy, "psycopg": with_psycopg}
 
 
-def measure(port: int) -> dict[str, tuple[float, float]]:
+def measure(port: int, rows: int) -> dict[str, tuple[float, float]]:
     """Return the median time and the mean processor time of a commit in ms, by library."""
     found = {}
-    for library, write in writers(port).items():
-        write()
+    for library, write in writers(port, rows).items():
+        commit: Any = write()
         times_s, before_s = [], time.process_time()
-        for _ in range(COMMITS):
+        for _ in range(1 if rows else COMMITS):
             start_s = time.perf_counter()
-            write()
+            commit() if rows else write()
             times_s.append(time.perf_counter() - start_s)
-        used_s = (time.process_time() - before_s) / COMMITS
+        used_s = (time.process_time() - before_s) / len(times_s)
         found[library] = 1000 * statistics.median(times_s), 1000 * used_s
     return found
 
@@ -80,11 +104,12 @@ def measure(port: int) -> dict[str, tuple[float, float]]:
 @click.command(help=__doc__)
 @click.option("--beside", help="The Python of another installation.")
 @click.option("--rounds", type=int, default=5)
+@click.option("--rows", type=int, default=0)
 @click.option("--port", type=int, hidden=True)
-def main(beside: str | None, rounds: int, port: int | None) -> None:
+def main(beside: str | None, rounds: int, rows: int, port: int | None) -> None:
     """Let each installation measure in a process of its own."""
     if port:
-        click.echo(json.dumps(measure(port)))
+        click.echo(json.dumps(measure(port, rows)))
         return
     from coord.testing.local_cluster import started_cluster
     from tests.databases import started_database
@@ -98,7 +123,7 @@ def main(beside: str | None, rounds: int, port: int | None) -> None:
     ):
         environment = os.environ | {"COORD_ENDPOINTS": cluster.endpoints}
         for name, python in rounds * list(pythons.items()):
-            command = [python, "-P", __file__, f"--port={database.port}"]
+            command = [python, "-P", __file__, f"--port={database.port}", f"--rows={rows}"]
             output = subprocess.check_output(command, env=environment)
             click.echo(f"{name}: {output.decode().strip()}", err=True)
             for library, ms in json.loads(output).items():

@@ -71,8 +71,8 @@ class Table:
 
         It asks what exists, because even IF NOT EXISTS would wait for writers, and hold up others.
 
-        The trigger must not search. A scan is slow in a large commit, and under SERIALIZABLE both a
-        scan and an index lock what other writers change. So it names the row by its address.
+        The trigger must not search. Under SERIALIZABLE, both a scan and a look-up in an index
+        lock what other writers change. So it names the row by its address.
         """
         return f"""DO $outer$ BEGIN
             IF NOT EXISTS (
