@@ -162,7 +162,7 @@ async def start_and_lose(store: JobStore) -> None:
         (kv,) = await Claimer(store.client, session, at.ready, at.held_by("gone")).try_claim()
         claimed = attempts.claimed(decode_job(kv.value) or Job(""), kv.claims)
         job = attempts.started(claimed.job, kv.claims, claimed.attempt, in_company=False)
-        await store.client.put(kv.key, encode_job(job), ignore_lease=True)
+        await store.client.put(kv.key, encode_job(job), lease=session.lease)
 
 
 @in_loop

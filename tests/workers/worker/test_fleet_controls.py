@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -56,7 +57,11 @@ async def test_excluded_queues_are_not_served_and_the_longest_match_decides(
     cluster: LocalCluster, fair: bool
 ) -> None:
     shop, served = Shop(cluster), ["default", "gpu.small", "videos"]
-    queues = {"queues": ("gpu.small", "*"), "excluded_queues": ("video", "gpu.*"), "fair": fair}
+    queues: dict[str, Any] = {
+        "queues": ("gpu.small", "*"),
+        "excluded_queues": ("video", "gpu.*"),
+        "fair": fair,
+    }
     for queue in ("video", "default"):
         await shop.enqueue(queue, queue)
     async with shop.doomed(8, **queues) as worker:

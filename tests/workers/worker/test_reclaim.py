@@ -80,8 +80,9 @@ async def test_a_job_that_another_worker_has_claimed_is_given_up(
         shop.go.set()
         assert (await shop.store.wait(kept)).attempt == 1
         await settle(400)
-        state = (await shop.store.find(taken)).state
-        assert state is (State.HELD if meddle is claim else State.DEAD)
+        found = await shop.store.find(taken)
+        assert found
+        assert found.state is (State.HELD if meddle is claim else State.DEAD)
         assert not await shop.started()
 
 

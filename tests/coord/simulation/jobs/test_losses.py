@@ -9,7 +9,8 @@ from coord.simulation.cluster.faults import Fault, PowerLoss, Swarm
 from coord.simulation.jobs.campaign import run_seed
 from coord.simulation.recipes import campaign
 from coord.simulation.recipes.player import Manners
-from coord.workers.worker import session, worker
+from coord.workers.jobs import attempts
+from coord.workers.worker import worker
 
 pytestmark = pytest.mark.long
 SEEDS = range(1, 3)
@@ -32,8 +33,8 @@ def test_faults_cost_no_healthy_job(monkeypatch: pytest.MonkeyPatch, faults: str
     assert _first_failure(monkeypatch, faults) == ""
 
 
-async def _none_unstarted(*_: object) -> int:
-    return 0
+def _no_room(*_: object) -> bool:
+    return False
 
 
 def _impatient(client: Any, ttl_ms: int, *, patient: bool) -> Any:
@@ -43,7 +44,7 @@ def _impatient(client: Any, ttl_ms: int, *, patient: bool) -> Any:
 @pytest.mark.parametrize(
     ("faults", "owner", "name", "mistake", "said"),
     [
-        ("kills", session, "count_unstarted", _none_unstarted, "never started"),
+        ("kills", attempts, "has_room_for_record", _no_room, "never started"),
         ("outage", worker, "liveness_session", _impatient, "gave up claims that still stood"),
     ],
 )
