@@ -7,8 +7,8 @@ from typing import Literal, TypedDict
 from coord.aliases import Duration
 from coord.workers.jobs.job import Backoff
 from coord.workers.jobs.order import Order
-from coord.workers.schedules.calendar import Calendar
 from coord.workers.schedules.schedule import CatchUp, Overlap
+from coord.workers.timetable.calendar import Calendar
 
 
 class ScheduleSettings(TypedDict, total=False):
