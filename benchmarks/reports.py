@@ -52,7 +52,7 @@ from coord.workers.monitoring.metrics import OF_ALL_JOBS
 from coord.workers.overview.relays import RelayReport, write_report
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import Run, RunState, encode_run
-from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.checks import forget_decoded
 from coord.workers.schedules.schedule import Deadline, MissedDeadline, ScheduleState, encode
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.worker_registry import WorkerEntry
@@ -217,7 +217,7 @@ def measure(endpoints: str, port: int) -> dict[str, dict[str, float]]:
             said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
         serious = [line for line in said.splitlines() if not line.startswith("note")]
         check("doctor", TROUBLES.keys() - {subject_of(line[9:]) for line in serious})
-        decode_schedule.cache_clear()
+        forget_decoded()
         asyncio.run(scrapes())
         with _console(endpoints, port) as get:
             get("queues/default")  # it is connected

@@ -119,7 +119,7 @@ def repair(app, luck, dead, night, *, is_missing):
 def test_three_nights_on_real_workers_that_are_killed(release, environment, monkeypatch) -> None:
     monkeypatch.setenv("COORD_ENDPOINTS", environment["COORD_ENDPOINTS"])
     environment["PYTHONPATH"] += f":{EXAMPLES}"
-    shops, sales, workers = release(), {}, []
+    shops, sales, workers = release(), dict[object, int](), list[subprocess.Popen[bytes]]()
     app, nights = shops.app, [date(2024, 3, 30) + n * DAY for n in range(3)]
     command = [sys.executable, "-m", "coord.cli", "worker", "start", "-A", "27_nightly_shops:app"]
 

@@ -21,7 +21,7 @@ GIVEN_OTHERWISE = {"cron", "every_ms", "at", "zone", "job", "args", "pipeline", 
 _DAY, _DEADLINE = "datetime.date | str", "coord.aliases.Duration | datetime.time | str"
 GIVEN_AS = {
     "anchor": "datetime.datetime | str",
-    "calendar": "coord.workers.schedules.calendar.Calendar | dict[str, object] | None",
+    "calendar": "coord.workers.timetable.calendar.Calendar | dict[str, object] | None",
     "first_day": f"{_DAY} | None",
     "last_day": f"{_DAY} | None",
     "exclude": f"collections.abc.Sequence[{_DAY}] | datetime.date",

@@ -18,7 +18,8 @@ from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import forget_for_ever
 from coord.workers.pipelines.keys import PipelineKeys
-from coord.workers.pipelines.stepper import RetryChildren, Stepper
+from coord.workers.pipelines.stage_jobs import RetryChildren
+from coord.workers.pipelines.stepper import Stepper
 from coord.workers.steward.chore import Tenure
 
 STEPS_AT_ONCE = 32

@@ -87,7 +87,7 @@ async def decision(site: Site, what: str, reason: str, by: str) -> str:
     Raises:
         Misuse: the reason is empty or too long.
     """
-    if not isinstance(reason, str) or not 0 < len(reason.strip()) <= ERROR_CHARS_MAX:
+    if not 0 < len(reason.strip()) <= ERROR_CHARS_MAX:
         raise Misuse(
             f"give a reason of 1 to {ERROR_CHARS_MAX} characters", ErrorCode.INVALID_OPTION
         )

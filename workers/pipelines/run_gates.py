@@ -198,7 +198,8 @@ class RunGates:
         is_past = info.due_unix_ms < mark.number
         is_repair = run.retries or info.cause in ("run", "backfill")
         if earlier.is_open if earlier else is_past and is_repair:
-            states = {**found.states, **dict.fromkeys(counted, LeafState(1, 1, by=_PASSED))}
+            states = dict(found.states)
+            states.update((leaf, LeafState(1, 1, by=_PASSED)) for leaf in counted)
             return evolve(found, states=states, opening=opened, counted=frozenset(counted))
         since = await count(self._client, self._places, counted, mark, found.revision, earlier)
         had = earlier or Opening(0, revisions=(mark.revision, found.revision))

@@ -145,6 +145,12 @@ def _decode(value: bytes) -> Schedule | None:
 _small, _large = (lru_cache(maxsize=each)(_decode) for each in (REMEMBERED, LARGE_REMEMBERED))
 
 
+def forget_decoded() -> None:
+    """Empty the caches of `decode_schedule`, as in a new process."""
+    _small.cache_clear()
+    _large.cache_clear()
+
+
 def _check_job(schedule: Schedule) -> None:
     job = schedule.job
     check_name("job", job.name)

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -10,7 +11,7 @@ from coord.workers import App, Context, Kit, LifecycleEvent, NoRetry, PipelineBu
 
 app = App()
 broken: set[object] = set()
-ran: list[object] = []
+ran: list[Any] = []
 events: list[str] = []
 
 
@@ -57,9 +58,10 @@ def kit() -> Iterator[Kit]:
         yield kit
 
 
-def invoices(policy="continue", job=render, count=4):
+def invoices(policy="continue", job: Any = render, count=4):
     night = PipelineBuilder("invoices")
-    rendered = night.stage(job, on_failure=policy)(night.stage(scan)(count).each())
+    rendering: Any = night.stage(job, on_failure=policy)
+    rendered = rendering(night.stage(scan)(count).each())
     night.stage(send)(rendered.each_result())
     night.stage(total)(rendered.results())
     night.stage(step, "later", after=rendered)("later")
@@ -175,7 +177,8 @@ def test_a_last_stage_is_no_clean_up(kit) -> None:
 
 
 def test_a_clean_up_of_one_day_does_not_make_the_next_run_again(kit) -> None:
-    night, before = PipelineBuilder("days"), ()
+    night = PipelineBuilder("days")
+    before: Any = ()
     for day in "12":
         fetch = night.stage(step, f"fetch{day}", after=before)(f"fetch{day}")
         load = night.stage(step, f"load{day}", after=fetch)(f"load{day}")
@@ -213,9 +216,10 @@ async def count_async(records: list[str]) -> list[int]:
 
 
 @pytest.mark.parametrize("job", [count_records, count_async])
-def test_results_need_not_fit_into_a_job(kit, job) -> None:
+def test_results_need_not_fit_into_a_job(kit, job: Any) -> None:
     night = PipelineBuilder("large")
-    night.stage(job, "all")(night.stage(record)(night.stage(scan)(12).each()).results())
+    counting: Any = night.stage(job, "all")
+    counting(night.stage(record)(night.stage(scan)(12).each()).results())
     assert list(app.pipelines.results(failing(kit, night), "all")) == [list(range(12))]
 
 

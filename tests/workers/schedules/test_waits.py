@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -286,9 +287,15 @@ def test_waiting_stages_are_not_read_for_other_pipelines(kit, monkeypatch) -> No
     schedule("report", "0 2 * * *", gate=RunDone("etl", "work"))
     kit.advance(hours=3)
     reads, honest = [], RunHistory.awaited
-    monkeypatch.setattr(RunHistory, "awaited", lambda *args: reads.append(1) or honest(*args))
+
+    def counted(*args):
+        reads.append(1)
+        return honest(*args)
+
+    monkeypatch.setattr(RunHistory, "awaited", counted)
     kit.run()
-    when_idle, other, before = len(reads), PipelineBuilder("other"), ()
+    when_idle, other = len(reads), PipelineBuilder("other")
+    before: Any = ()
     for number in range(10):
         before = other.stage(work, f"s{number}", after=before)("other")
     app.pipelines.start(other.build())

@@ -65,7 +65,9 @@ class GatedNights:
         self._rows = luck.choice([*counts, Arrived("rows", "prepare")])
         self._loaded = RunDone("load", luck.choice(("", "parse")))
         self._policy: Any = luck.choice(("stop", "continue"))
-        breakable = [("hour", at) for at in range(1, _NIGHTS * _HOURS + 1)]
+        breakable: list[tuple[object, ...]] = [
+            ("hour", at) for at in range(1, _NIGHTS * _HOURS + 1)
+        ]
         breakable += [("parse", n, item) for n in range(_NIGHTS) for item in range(_ITEMS)]
         breakable += [("report", n) for n in range(_NIGHTS)]
         self._broken = set(luck.sample(breakable, luck.randint(0, 3)))
@@ -144,7 +146,9 @@ class GatedNights:
         await gates.set(Gate("rows", self._rows, "rows", "empty"))
         for schedule in self._schedules():
             await schedules.set(schedule)
-        wanted = [("send", n, item) for n in range(_NIGHTS) for item in range(_ITEMS)]
+        wanted: list[tuple[object, ...]] = [
+            ("send", n, item) for n in range(_NIGHTS) for item in range(_ITEMS)
+        ]
         wanted += [(what, n) for n in range(_NIGHTS) for what in ("report", "row")]
         async with asyncio.TaskGroup() as group:
             group.create_task(self._upload(jobs, schedules))
