@@ -75,3 +75,15 @@ def _set_pause(self: Any, pause: Callable[[], None]) -> None:
 
 changes_users = property(_changes_users)
 pause = property(_pause, _set_pause)
+
+
+@property  # type: ignore[misc]
+def needs_repairs(self: Any) -> bool:
+    """Whether a Pipeline has a setting or condition that came with 0.5.0."""
+    gates = import_module("coord.workers.gates.conditions")
+    newer = gates.NoneDead | gates.Arrived | gates.RunDone
+    return bool(self.timeout or not self.fail_fast) or any(
+        (at.inputs or at.skip_if != "any" or at.gate_timeout or at.removes is not None)
+        or any(isinstance(leaf, newer) for leaf in gates.leaves(at.gate))
+        for at in self.stages
+    )

@@ -143,6 +143,7 @@ RENAMED: dict[str, str] = {
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",
     "coord.workers.pipelines.keys": "PipelinePlaces=PipelineKeys",
     "coord.workers.pipelines.plan": "next_look=next_check_unix_ms",
+    "coord.workers.pipelines.spec": "Pipeline.needs_repairs=@needs_repairs",
     "coord.workers.pipelines.stepper": (
         "ID_CHARS=coord.workers.pipelines.cache:ID_CHARS "
         "View=coord.workers.pipelines.cache:PipelineCache"

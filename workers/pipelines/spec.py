@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
+from coord.old_names.renamed import add_old_names
 from coord.workers.gates.conditions import (
     Condition,
     Ended,
@@ -391,3 +392,6 @@ def reachable(first: Iterable[str], following: Callable[[str], Iterable[str]]) -
         found |= new
         left += new
     return found
+
+
+add_old_names(__name__)

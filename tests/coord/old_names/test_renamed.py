@@ -10,6 +10,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from coord.old_names.renamed import RENAMED, add_old_names
+from coord.workers import Pipeline, RunDone, Stage
 
 
 def test_every_old_name_leads_to_something_and_hides_nothing() -> None:
@@ -74,3 +75,9 @@ def test_a_method_for_one_job_passes_on_a_batch_of_one(path, parameters, expecte
     instance = Mock(spec=found)
     getattr(found, method)(instance, **{name: at for at, name in enumerate(parameters.split())})
     assert instance.mock_calls == [expected]
+
+
+def test_a_pipeline_still_tells_whether_it_has_what_0_5_0_brought() -> None:
+    plain, gated = Stage("a"), Stage("b", gate=RunDone("etl"))
+    assert not Pipeline("p", (plain,)).needs_repairs  # type: ignore[attr-defined]
+    assert Pipeline("p", (plain, gated)).needs_repairs  # type: ignore[attr-defined]
