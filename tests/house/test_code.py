@@ -46,6 +46,17 @@ def test_only_the_zeromq_modules_of_the_transport_import_zmq(sources: list[Any])
     assert [path for path in found if not path.startswith("transport/zeromq")] == []
 
 
+def test_one_module_sets_the_pause_between_retries(sources: list[Any]) -> None:
+    found = [
+        source.path
+        for source in sources
+        for node in source.tree.body
+        if source.is_packaged and isinstance(node, ast.Assign)
+        if ast.unparse(node.targets[0]).lstrip("_") == "RETRY_S"
+    ]
+    assert found == ["coord/client/retrying.py"]
+
+
 def test_no_test_sleeps_to_wait_for_something(sources: list[Any]) -> None:
     found = [
         (source.path, line)
