@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 DRIVER = shutil.which("chromedriver")
 BROWSER = shutil.which("chromium")
+# The same engine without a browser's interface, which costs more than the pages. Debian's script in
+# /usr/bin would leave it running when the driver ends that script.
+_SHELL = shutil.which("chromium-headless-shell", path="/usr/lib/chromium")
 _WAIT_S = 30.0
 _LOOK_S = 0.05
 _TABS_MAX = 400
@@ -51,6 +54,9 @@ _ARGUMENTS = (
     "--hide-scrollbars",
     "--disable-dev-shm-usage",
     "--no-first-run",
+    # Or each page that a test opens starts a process.
+    "--disable-site-isolation-trials",
+    "--disable-features=BackForwardCache,ProactivelySwapBrowsingInstance,SpareRendererForSitePerProcess",
 )
 
 
@@ -261,8 +267,12 @@ def chromium(folder: Path, *, phone: bool = False) -> Iterator[Page]:
     arguments = [*_ARGUMENTS, f"--user-data-dir={folder / 'chromium'}"]
     if os.getuid() == 0:
         arguments.append("--no-sandbox")
-    options: dict[str, Any] = {"binary": BROWSER, "args": arguments}
-    wanted = {"goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}
+    options: dict[str, Any] = {"binary": _SHELL or BROWSER, "args": arguments}
+    wanted = {
+        "browserName": "chrome-headless-shell" if _SHELL else "chrome",
+        "goog:chromeOptions": options,
+        "goog:loggingPrefs": {"browser": "ALL"},
+    }
     if phone:
         options["mobileEmulation"] = {"deviceMetrics": _PHONE}
     driver = subprocess.Popen([DRIVER, "--port=0"], stdout=subprocess.PIPE, text=True)
