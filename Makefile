@@ -186,8 +186,8 @@ check-python: ## run the quick tests on another Python: make check-python PYTHON
 check-newest: ## run the quick tests on conda-forge's newest Python, as on macOS; needs micromamba
 	@$(MACOS) NEWEST=1 .ci/check-python
 
-check-oldest: ## run the quick tests with the oldest libraries that pyproject.toml allows
-	@PYTHON="$(PYTHON)" OLDEST=1 .ci/check-python
+check-oldest: ## test coord and every extra with the oldest libraries that pyproject.toml allows
+	@PYTHON="$(PYTHON)" .ci/check-oldest
 
 release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and print one table; continues where it stopped
 	@$(BIN)/python .ci/release_check.py $(PARTS)
