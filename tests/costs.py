@@ -14,7 +14,7 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
-LISTED_MIN_S = 0.2
+LISTED_MIN_S = 0.15
 
 
 def function_of(nodeid):
@@ -34,7 +34,7 @@ def updated(costs, measured):
     found = {file: each for file, each in costs.items() if file not in files}
     for (file, name), seconds in measured.items():
         if seconds >= LISTED_MIN_S:
-            found.setdefault(file, {})[name] = round(seconds, 1)
+            found.setdefault(file, {})[name] = round(seconds, 2)
     return {file: each for file, each in found.items() if (ROOT / file).is_file()}
 
 

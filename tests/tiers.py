@@ -15,7 +15,7 @@ import pytest
 from tests.costs import Recorder, function_of, read_costs
 
 HERE = Path(__file__).parent
-BUDGET_S = 0.2
+BUDGET_S = 0.15
 GUARANTEE_BUDGET_S = 3.0
 COSTLY_FILE_S = 15.0
 UNLISTED_SLOW_S = 3.0  # a guess for a test with one of these markers

@@ -4,6 +4,9 @@ import ast
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
+
+pytestmark = pytest.mark.long  # parsing every file
 UNSAFE = {"pickle", "marshal", "shelve", "dill"}
 # Each of these files has one sleep, for a reason other than to wait for something.
 SLEEPS = {

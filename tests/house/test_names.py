@@ -5,6 +5,9 @@ import re
 from pathlib import PurePosixPath
 from typing import Any
 
+import pytest
+
+pytestmark = pytest.mark.long  # parsing every file
 EMPTY_WORDS = {"util", "utils", "helper", "helpers", "manager", "managers", "misc", "common"}
 MAP_ROW = re.compile(r"^ *(\w+/?(?:, \w+/?)*)  +\S", re.MULTILINE)
 
