@@ -23,7 +23,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.process.file_sync import sync_file
 from coord.protocol.limits import MIB
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
-from coord.recipes.parts.object_store import ObjectStore, error_text
+from coord.recipes.object_store import ObjectStore, error_text
 
 CHUNK_BYTES = 4 * MIB
 _THERE = "coord-values"
