@@ -71,7 +71,8 @@ PARTS = (
     Part("check", "make check docs", ("npm",), "install Node.js"),
     Part("old-data", f"{_PYTEST} tests/releases/test_stored_data.py {_READ_GOLDEN_FILES}"),
     Part("upgrade", f"{_PYTEST} tests/releases --ignore tests/releases/test_stored_data.py"),
-    *(Part(name, f"make {name}") for name in ("chaos", "chaos-jobs", "drill-jobs", "test-web")),
+    *(Part(name, f"make {name}") for name in ("sim-costs", "chaos", "chaos-jobs")),
+    *(Part(name, f"make {name}") for name in ("drill-jobs", "drill-costs", "test-web")),
     *(Part(name, f"make {name} SEEDS={seeds}") for name, seeds in _SEEDS.items()),
     Part("test-all", "make test-all"),
     Part(

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
+from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -25,6 +26,7 @@ from coord.workers.jobs.functions import (
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import is_served
+from coord.workers.jobs.stored_fields import Since
 
 OLDEST_PEER = (0, 5)  # the oldest release whose workers can run beside this one
 JOBS_LISTED_MAX = 50
@@ -90,8 +92,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     functions: str = ""
     warnings: tuple[str, ...] = ()
     queue_patterns: tuple[str, ...] = ()
-    excluded_queues: tuple[str, ...] = ()
-    failing: tuple[str, ...] = ()
+    excluded_queues: Annotated[tuple[str, ...], Since(2)] = ()
+    failing: Annotated[tuple[str, ...], Since(2)] = ()
 
     @property
     def given_queues(self) -> tuple[str, ...]:
