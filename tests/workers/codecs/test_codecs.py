@@ -2,6 +2,7 @@
 
 import base64
 import os
+import time
 import tracemalloc
 import zlib
 from datetime import timedelta
@@ -222,6 +223,7 @@ def test_old_values_are_deleted_and_damaged_ones_are_named(tmp_path, is_url):
     (tmp_path / "notes.txt").touch()
     for name in (old[:32].hex(), "notes.txt", "coord-values"):
         os.utime(tmp_path / name, (0, 0))
+    os.utime(tmp_path / new[:32].hex(), (time.time(),) * 2)  # files ignore a shifted clock
     assert (codec.delete_older(days=1), codec.decode(new, b"")) == (1, b"new")
     with pytest.raises(Undecodable, match="has been deleted"):
         codec.decode(old, b"")
