@@ -47,11 +47,12 @@ def test_a_single_attempt_with_a_mistake_is_begun_again_only_by_a_person(
 ) -> None:
     body = PAID + "flow.options(max_attempts=1).step(ship)"
     releases.deploy(body, fails("did('sent'); address"))
+    releases.resolve("again")
     releases.kit.advance(days=2)
     releases.deploy(body, FIXED)
-    assert releases.effects == ["charged", "sent"]
+    assert releases.effects == ["charged", "sent", "sent"]
     releases.resolve("again")
-    assert (releases.state, releases.effects) == (State.DONE, ["charged", "sent", "shipped"])
+    assert (releases.state, releases.effects[3:]) == (State.DONE, ["shipped"])
 
 
 @pytest.mark.parametrize(

@@ -37,6 +37,7 @@ from coord.workers.jobs.job import JOURNAL_FORMAT
 
 ARGUMENTS = "has other arguments than the recorded"
 _IDLE = (Kind.NOW, Kind.TIMEOUT)  # calls that are no work by themselves
+_PASSING = (*_IDLE, Kind.REMOVAL)
 _STEPS = (Kind.STEP, Kind.UNDO)
 _KINDS = ("@undo.", "@wait.", "@sleep.", "@asyncio.", ENQUEUE_LABEL)
 _MARK_ADDED = "If it is new, put it into `with flow.added():`"
@@ -122,7 +123,11 @@ class Rule:
         entry = matcher.find(strand, call)
         if entry and strand.is_in_timeout and not (self._is_lenient or entry.record.is_legacy):
             # Only its place tells what a timeout is for, so what follows it must not have moved.
-            is_moved = entry.record.position > 0 and entry not in matcher.ahead(strand)
+            following = next(
+                (e for e in matcher.ahead(strand) if e.record.kind not in _PASSING), None
+            )
+            is_moved = entry.record.position > 0 and entry is not following
+            is_moved &= call.kind not in _IDLE or entry not in matcher.ahead(strand)
             entry = None if is_moved else entry
         strand.is_in_timeout = entry is not None and call.kind is Kind.TIMEOUT
         if entry is None and (matcher.due or self._passed):

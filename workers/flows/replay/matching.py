@@ -106,6 +106,10 @@ class Matcher:
         first = next(iter(history.unclaimed[call.label]))
         if not first.record.occurrence and is_same(first.record, call):  # of version 0.3.0
             return first if first.number < self._free_number(strand, call.label) else None
+        is_overtaken = 0 < first.record.position < strand.position and first.name in self.due
+        may_pass = self.is_lenient or call.is_added or first.record.is_legacy
+        if is_overtaken and call.kind in TIMED and not may_pass and is_same(first.record, call):
+            return first  # identical waits keep their order if a release moves a step past them
         head = next((each for each in self.ahead(strand) if each.label == call.label), None)
         if head and head.record.position <= strand.position + 1 and is_same(head.record, call):
             return head

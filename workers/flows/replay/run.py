@@ -529,7 +529,7 @@ class Run:
 
     # --- halting ---
 
-    def suspend_for_error(self, error: BaseException, line: str = "", advice: str = "") -> None:
+    def suspend_for_error(self, error: BaseException, line: str = "") -> None:
         """Decide that the run ends, and that the job waits until an error no longer occurs."""
         if self.halt is not None:
             return
@@ -539,9 +539,9 @@ class Run:
             f"{kind_of(error)} at {line}",
             "" if self.values.hides_errors else f": {said}",
         )
+        advice = "Deploy a fix, and it continues"
         if self.records_of(error):
             advice = f"After a fix, `coord job retry {job}` makes that call again"
-        advice = advice or "Deploy a fix, and it continues"
         if self.declared.undo_for is not None and self.mistake_in(error) is None:
             advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)

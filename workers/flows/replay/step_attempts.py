@@ -73,6 +73,9 @@ class StepAttempts:
         if record.order:
             record = yield from self._resume(call, step, record)
         while not record.is_final:
+            is_spent = record.attempts >= self._attempts_max(step)
+            if is_spent and (self._is_single(step) or record.error_kind == LOST_KIND):
+                record = yield from self._ask(call, record)
             is_noted = self._must_note(call, step, record)
             yield from run.begin(call, is_lazy=is_noted or step.options.lazy)
             if record.due_unix_ms and not run.is_due(record):
@@ -123,9 +126,6 @@ class StepAttempts:
             e.name == "wake" and e.started_unix_ms >= record.ended_unix_ms for e in run.journal.acts
         ):
             record = replace(record, due_unix_ms=0) if record.attempts else record
-        is_spent = record.attempts >= self._attempts_max(step) and not record.is_final
-        if is_spent and (is_single or record.error_kind == LOST_KIND):
-            record = yield from self._ask(call, record)
         return record
 
     def _ask(self, call: Call, record: Record) -> Effects[Record]:
@@ -279,12 +279,10 @@ class StepAttempts:
         if found is None or is_expected(found, self._handlers(call), *others):
             return self._count(call, replace(record, is_mistake=mistake is not None))
         record = self._count(call, replace(record, status=Status.WAITING, types=b""))
-        line, advice = origin_of(found, run.declared, call.line), ""
-        if self._is_single(step):
-            advice = f"After a fix, `coord job retry {run.link.id}` begins the step again"
-        run.suspend_for_error(found, line, advice)
-        run.journal.amend(call.name, replace(record, is_fatal=self._is_single(step)))
-        raise Suspended
+        if not self._is_single(step):  # which asks a person instead
+            run.suspend_for_error(found, origin_of(found, run.declared, call.line))
+            raise Suspended
+        return record
 
     def _handlers(self, call: Call) -> list[CodeType]:
         """Return the functions that could catch the failure of a step."""

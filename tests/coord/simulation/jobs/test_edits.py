@@ -90,3 +90,18 @@ def test_a_cancelled_function_starts_no_child_that_a_release_has_added(is_async:
     old = [Statement(4, "undo", "Cars.book", 2), Statement(5, "wait", "x", 5)]
     case = Case("add", is_async, old, [Statement(6, "child", "child", 6), *old], 1, {}, 3)
     assert play(case) == Verdict("suspended")
+
+
+def test_a_wait_is_not_ended_by_the_timeout_of_the_one_that_it_has_replaced() -> None:
+    first, second = Statement(2, "timeout", "x", 2), Statement(3, "timeout", "y", 3)
+    case = Case("swap waits", True, [first, second], [second, first], 2, {}, None)
+    assert play(case) == Verdict("suspended")
+
+
+def test_identical_waits_keep_their_results_when_a_step_is_moved_past_them() -> None:
+    wait, step = Statement(2, "first", "x", 2), Statement(3, "step", "Mail.send", 1)
+    last = Statement(4, "sleep", "x", 9)
+    old, new = (
+        [Statement(1, "set", items="abc", body=e), last] for e in ([wait, step], [step, wait])
+    )
+    assert play(Case("move", False, old, new, 4, {6: "x"}, None)) == Verdict("right")
