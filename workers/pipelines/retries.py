@@ -80,6 +80,8 @@ class PreparedRetry:
         guards = [ops.modified(self.kv.key, "==", self.kv.mod_revision)]
         if self.is_live:
             guards += map(ops.missing, (places.cancel(pipeline), places.soft_cancel(pipeline)))
+            # The worker of a dead job has left a notice, which would stop that job again.
+            steps.append(ops.delete(places.stops_of(pipeline), prefix=True))
             steps += [
                 ops.delete(places.filling(pipeline, name), prefix=True)
                 for name, at in run.stages.items()

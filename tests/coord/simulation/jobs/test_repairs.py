@@ -33,6 +33,11 @@ def test_a_few_seeds_of_gated_nights_wait_for_what_is_their_own() -> None:
     assert [run_gated(seed).failure for seed in range(3)] == [""] * 3
 
 
+@pytest.mark.parametrize("seed", [56, 111])
+def test_a_job_that_is_retried_before_the_steward_has_seen_it_die_is_not_stopped(seed: int) -> None:
+    assert run_gated(seed).failure == ""
+
+
 def test_a_count_of_all_nights_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     honest = windows.count
 
