@@ -7,7 +7,7 @@ markers say otherwise: `long` and `foreign` have no budget, and `integration` on
 """
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -58,11 +58,11 @@ class Tiers:
 
     def costly_first(self, items):
         """A costly file that began last would keep one process busy and leave the others idle."""
-        file_s = Counter({file: sum(functions.values()) for file, functions in self.costs.items()})
+        file_s = {file: sum(functions.values()) for file, functions in self.costs.items()}
         for item in items:
             file, name = function_of(item.nodeid)
             if name not in self.costs.get(file, ()) and any(map(item.get_closest_marker, _SLOW)):
-                file_s[file] += UNLISTED_SLOW_S
+                file_s[file] = file_s.get(file, 0) + UNLISTED_SLOW_S
         place = {file: -seconds for file, seconds in file_s.items() if seconds >= COSTLY_FILE_S}
         return sorted(items, key=lambda each: place.get(function_of(each.nodeid)[0], 0))
 
