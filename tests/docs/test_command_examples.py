@@ -137,6 +137,7 @@ def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
         Path("nightly.yaml").write_text(NIGHTLY % "broken")
     started = shell("pipeline start nightly.yaml")
     if "give-up" in line:
+        kit.run()
         started = next(shop.app.pipelines.failures(started, "parse")).job
     if "wait" in line:
         shell("pipeline signal ID release", job=started)
