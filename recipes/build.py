@@ -89,7 +89,8 @@ class Build:
                 the next in line tries, and this view again after a growing pause.
             name: shown to others as the one who computes.
             into: see `wait`.
-            load: see `wait`. If it fails, the version before stays current.
+            load: see `wait`. If it fails, `current` stays; a view that has none yet takes the
+                previous version.
 
         Raises:
             Misuse, OSError: `into` can never be replaced, or a function is of the wrong kind.

@@ -251,6 +251,15 @@ class Versions:
             built = await self._fetch((await read()).found or found, turn, read)
             return await loaded(built, path, load)
 
+    async def receive_previous(self, path: Path, load: Load) -> Built | None:
+        """Put the version before the newest into `path` and load it; None if none was kept."""
+        async with Turn(path) as turn:
+            found, previous = await self._kept()
+            if found is None or previous is None:
+                return None
+            await self._value(previous.content, turn)
+            return await loaded(Built(b"", previous.revision, found.version - 1), path, load)
+
     async def _fetch(self, found: Publication, turn: Turn | None, read: Read) -> Built:
         """Return a version, or a newer one if its blob is deleted because of that one."""
         while True:

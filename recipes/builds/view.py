@@ -169,8 +169,22 @@ class BuildView(View):
         except VersionLost as lost:
             await self._report_lost(lost.revision)
             raise
+        except Exception as error:
+            if self._current is None and not isinstance(error, CoordError):
+                await self._begin_with_previous()
+            raise
         self._current, self._received = built, built.revision
         return built.revision
+
+    async def _begin_with_previous(self) -> None:
+        """Use what the running views have kept, or a restart would end the service."""
+        if self._path is not None and self._load is not None:
+            try:
+                built = await self._versions.receive_previous(self._path, self._load)
+            except Exception:
+                log.exception("%s cannot use the previous version", self._label)
+            else:
+                self._current = built or self._current
 
     async def _report_lost(self, revision: int) -> None:
         now_s, (last, last_s) = asyncio.get_running_loop().time(), self._lost

@@ -284,3 +284,29 @@ async def test_an_open_database_is_published_with_all_that_is_committed(tmp_path
             database.execute("INSERT INTO words VALUES (1)")
             with pytest.raises(Misuse, match=r"still in new\.db-wal"):
                 await build.take_part(None, lambda _: source, after=built.revision)
+
+
+@pytest.mark.parametrize("padding", [b"", PADDING], ids=["small", "large"])
+@in_loop
+async def test_a_view_that_cannot_load_the_newest_version_starts_with_the_previous(
+    tmp_path, padding
+) -> None:
+    def load(path):
+        if (first := path.read_bytes()[:1]) in b"13":
+            raise LookupError("no such table")
+        return first
+
+    site = Site(tmp_path, padding)
+    await site.publish()
+    async with site.build.follow(into=tmp_path / "index", load=load) as view:
+        await view.until(lambda: "no such table" in str(view.error))
+        assert view.current is None  # there is no previous one
+    await site.publish()
+    await site.publish()
+    async with site.build.follow(into=tmp_path / "index", load=load) as view:
+        await view.until(lambda: "no such table" in str(view.error))
+        assert view.current is not None
+        assert (view.current.version, view.current.loaded) == (2, b"2")
+        await site.publish()
+        await reaches(view, 4)
+        assert view.current.loaded == b"4"
