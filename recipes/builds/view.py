@@ -144,8 +144,9 @@ class BuildView(View):
     async def _rest_after(self, duty: Duty, error: Exception, seen: int) -> None:
         """Note a failure, and wait for some time or for a change after the revision `seen`."""
         if not isinstance(error, CoordError):
-            log.error("%s has failed, and tries again", self._label, exc_info=error)
-            cause, error = error, Unavailable(f"it has failed with {error!r}")
+            step = "loading the newest" if duty is self._receiving else "computing a new"
+            log.error("%s failed %s version, and tries again", self._label, step, exc_info=error)
+            cause, error = error, Unavailable(f"{step} version has failed with {error!r}")
             error.__cause__ = cause
         pause_s = min(FAILED_S * 2 ** min(duty.failures, 16), FAILED_S_MAX)
         duty.fails(error)

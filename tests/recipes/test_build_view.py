@@ -107,6 +107,7 @@ async def test_a_failed_computation_or_load_is_told_and_the_old_version_stays(
         failing.remove("compute")
         await view.until(lambda: "no such table" in str(view.error))
         assert view.current is first
+        assert str(view.error).startswith("loading the newest version has failed")
         failing.remove("load")
         await reaches(view, 2)
         assert (await view.wait()).loaded == b"2"
@@ -310,3 +311,10 @@ async def test_a_view_that_cannot_load_the_newest_version_starts_with_the_previo
         await site.publish()
         await reaches(view, 4)
         assert view.current.loaded == b"4"
+
+
+@in_loop
+async def test_the_error_of_a_computation_says_that_it_is_one(tmp_path) -> None:
+    async with Site(tmp_path).build.follow(lambda _: 1 / 0) as view:
+        await view.until(lambda: "ZeroDivisionError" in str(view.error))
+        assert str(view.error).startswith("computing a new version has failed")
