@@ -218,10 +218,13 @@ class View:
 
     def _watch_clock(self) -> None:
         """Notice silence: in an outage, a watch raises nothing."""
+        pause_s = STALE_S / 5
         if self._timer is not None:
             self._report()
+        elif self._following.error is not None:  # the first read is not late yet
+            pause_s = FIRST_READ_S
         if self._mirror._hears_news:
-            self._timer = asyncio.get_running_loop().call_later(STALE_S / 5, self._watch_clock)
+            self._timer = asyncio.get_running_loop().call_later(pause_s, self._watch_clock)
 
     def _why_stale(self) -> CoordError | None:
         for error in (self._end, *(duty.error for duty in self._duties)):

@@ -10,6 +10,7 @@ from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Unavailable, error_from
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, RangeReply
+from coord.recipes import view
 from coord.recipes.live import Live
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
@@ -103,3 +104,21 @@ async def test_a_callback_that_raises_does_not_stop_it() -> None:
         await client.put("c/b")
         await live.until(lambda: b"c/b" in live.keys)
         assert live.error is None
+
+
+@in_loop
+async def test_a_first_read_that_is_slow_but_in_time_is_no_warning(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    class Slow(LocalClient):
+        async def get(self, key: Text, **options: Any) -> RangeReply:
+            await asyncio.sleep(0.05)  # several ticks of the view's clock
+            return await super().get(key, **options)
+
+    monkeypatch.setattr(view, "STALE_S", 0.01)
+    monkeypatch.setattr(view, "FIRST_READ_S", 60)
+    live = Live(Slow(LocalCluster()), "c/").patient()
+    live._mirror._hears_news = True
+    async with live:
+        assert live.error is None
+    assert not caplog.text
