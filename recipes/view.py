@@ -238,7 +238,7 @@ class View:
     def _report(self) -> None:
         """Log the beginning and the end of staleness, once each."""
         error = self._why_stale()
-        if self._has_warned == (error is not None):
+        if self._task is None or self._has_warned == (error is not None):  # None: it is closing
             return
         self._has_warned = error is not None
         if error is None:

@@ -122,3 +122,22 @@ async def test_a_first_read_that_is_slow_but_in_time_is_no_warning(
     async with live:
         assert live.error is None
     assert not caplog.text
+
+
+@in_loop
+async def test_a_view_that_takes_long_to_close_does_not_warn_that_it_is_closed(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def slow_to_end() -> None:  # as a latch that revokes its lease during an outage
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0.05)
+
+    monkeypatch.setattr(view, "STALE_S", 0.01)
+    live = Live(LocalCluster().client(), "c/")
+    live._mirror._hears_news = True
+    live._add_duty(slow_to_end)
+    async with live:
+        await settle()
+    assert not caplog.text
