@@ -204,6 +204,7 @@ def test_a_durable_function_shows_its_steps_and_takes_its_signal(shop, page):
     page.type("[aria-label='Value for @wait.packed#1']", "box 12")
     page.confirm("button", "Send")
     page.wait_for("h1", "done")
+    page.click(".lane", "packed")
     page.wait_for(".details pre", "box 12")
     page.click(".lane", "2 attempts")
     for text in ('"order": 7', "pay_83f1", "the bank did not answer", "charging 4200"):
