@@ -4,20 +4,29 @@ Decisions use only the records of intervals. Data of 0.4.0 have none, so theirs 
 older fields, which are also still shown.
 """
 
+from typing import Annotated
+
 import msgspec
 from msgspec.structs import replace
 
-from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.stored_fields import OLDEST_LEVEL, Since, level_of
+from coord.workers.jobs.unknown_fields import decode_as
 from coord.workers.schedules.owed import first_owed
 from coord.workers.schedules.schedule import Backfill, Owed, Rule, ScheduleState, decode, encode
 from coord.workers.timetable.times import interval_start
 
 
 class _Wrapped(msgspec.Struct, frozen=True):
-    """How 0.5.0 stores a backfill that repairs runs."""
+    """A backfill that older programs cannot read, so that they neither run nor rewrite a part.
 
-    repairs: Backfill
+    Attributes:
+        repairs: as 0.5.0 stores one that repairs runs.
+        newer: one above the oldest format level, whose new fields 0.5.0 would drop.
+    """
+
+    repairs: Backfill | None = None
+    newer: Annotated[Backfill | None, Since(2)] = None
 
 
 def with_old_fields(state: ScheduleState) -> ScheduleState:
@@ -58,16 +67,15 @@ def encode_backfill(backfill: Backfill) -> bytes:
     Raises:
         Misuse: it is too large.
     """
-    return encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
+    value = encode(replace(backfill, interval_starts=_starts(backfill.intervals)))
+    return value if level_of(backfill) == OLDEST_LEVEL else b'{"newer":%b}' % value
 
 
 def decode_backfill(value: bytes) -> Backfill | None:
     """Return a backfill; None if the value is not one."""
     if (stored := decode(value, Backfill)) is None:
-        try:
-            return msgspec.json.decode(value, type=_Wrapped).repairs
-        except UNREADABLE:
-            return None
+        wrapped = decode_as(value, _Wrapped) or _Wrapped()
+        return wrapped.newer or wrapped.repairs
     if stored.intervals:
         return stored
     starts = stored.interval_starts.items()

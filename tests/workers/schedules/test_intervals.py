@@ -296,6 +296,14 @@ def test_repairs_and_dropped_due_times_stay_readable() -> None:
     assert (decode_backfill(lines[0]), decode_state(lines[1], RULE)) == (backfill, state)
 
 
+def test_the_previous_release_cannot_take_the_backfill_of_a_stage_for_a_whole_one() -> None:
+    backfill = replace(BACKFILL, intervals=(Interval(3, Cause.BACKFILL, 0, 1, stage="load"),))
+    stored = (GOLDEN / "backfill-level-2.json").read_bytes().strip()
+    assert (encode_backfill(backfill), decode_backfill(stored)) == (stored, backfill)
+    assert "until_unix_ms" not in json.loads(stored)  # it requires that
+    assert "until_unix_ms" in json.loads(encode_backfill(BACKFILL))
+
+
 def test_the_records_are_made_from_what_the_previous_release_keeps_of_them() -> None:
     def rewritten(value: bytes) -> bytes:
         fields, new = json.loads(value), {"owed", "holder", "coming", "intervals"}
