@@ -50,13 +50,15 @@ def connector() -> Any:
     """Return a function that connects to a store, which does a leader's work but for I/O."""
     from coord.client.client import Client
     from coord.client.settings import Settings
-    from coord.protocol.frames import Batch, WatchEvents
+    from coord.protocol.frames import Batch, WatchEvents, WriteFrame
     from coord.store.sizes import answer_bytes
     from coord.store.watches import WatchIndex, WatchSpec
+    from coord.testing.local import _UNRECORDED_WRITER
+    from coord.testing.local_claims import Link, LocalCarrier, LocalClaims
 
     instant: Any = import_module("coord.testing.instant_node")  # its path in all versions
     mend_write_frame = import_module("coord.node.refusals").mend_write_frame
-    node = instant.InstantNode(lambda: 1)
+    node, claims = instant.InstantNode(lambda: 1), LocalClaims()
 
     @cache
     def index_of(*specs: WatchSpec) -> WatchIndex:
@@ -79,8 +81,19 @@ def connector() -> Any:
         for found in index.match(event for some in revisions for event in some):
             for to, watch in map(watches.__getitem__, found.watchers):
                 to.say(WatchEvents((watch.number,), applied.last_revision, False, found.events))
+        claims.serve(node.store)
         return applied.replies[0]
 
+    @counted_as("member")
+    def claim(txn: Any) -> Any:
+        return apply(WriteFrame(_UNRECORDED_WRITER, 0, node._index + 1, (txn,)))[0]
+
+    def carry_claims(_: Any, sources: bytes, lease: int, target: bytes, sink: Any) -> Any:
+        """Hold claims, which the node itself cannot."""
+        link = Link(claim, to_claimer=asyncio.get_running_loop().call_soon)
+        return LocalCarrier(claims, lambda: node.store, link, (sources, lease, target), sink)
+
+    setattr(Client, "_carry_claims", carry_claims)  # noqa: B010 - it replaces a method
     node.apply = apply
     instant.InstantChannel.send = counted_as("member")(instant.InstantChannel.send)
     dialer = partial(instant.InstantDialer, {ADDRESS: node})
