@@ -1,6 +1,8 @@
 """Jobs in a Flask application."""
 
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from weakref import WeakSet
 
 import flask
 
@@ -10,6 +12,7 @@ from coord.workers.facade.app import App
 
 __all__ = ["init_app"]
 _SETTINGS = ("endpoints", "space", "user", "password", "password_file", "cacert", "cert", "key")
+_INITIALISED: WeakSet[App] = WeakSet()
 
 
 class _InAppContext(Hooks):
@@ -33,6 +36,26 @@ def init_app(jobs: App, web: flask.Flask) -> None:
     """
     found = web.config.get_namespace("COORD_")
     jobs.configure(**{name: found[name] for name in _SETTINGS if found.get(name) is not None})
-    others = [each for each in jobs.hooks if not isinstance(each, _InAppContext)]
-    jobs.hooks = (_InAppContext(web), *others)
+    _use(jobs, _InAppContext(web))
     web.extensions["coord"] = jobs
+
+
+@contextmanager
+def keeping_applications() -> Iterator[None]:
+    """Give each App that has a Flask application the same one again after a block."""
+    own = [
+        (jobs, each)
+        for jobs in _INITIALISED
+        for each in jobs.hooks
+        if isinstance(each, _InAppContext)
+    ]
+    try:
+        yield
+    finally:
+        for jobs, hook in own:
+            _use(jobs, hook)
+
+
+def _use(jobs: App, hook: _InAppContext) -> None:
+    jobs.hooks = (hook, *(each for each in jobs.hooks if not isinstance(each, _InAppContext)))
+    _INITIALISED.add(jobs)

@@ -4,8 +4,9 @@ pytest imports it wherever coord is installed, so the rest of coord is imported 
 """
 
 import logging
+import sys
 from collections.abc import Generator, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -52,7 +53,9 @@ def coord_app(pytestconfig: pytest.Config) -> "App":
 
     if (guard := _guard(pytestconfig)) is None:
         pytest.fail('name the App in the settings of pytest: coord_app = "shop.jobs:app"', False)
-    with guard.reaching(guard.scratch):
+    # This import may create the Flask application of production, after a fixture has made its own.
+    flask = sys.modules.get("coord.integrations.flask")
+    with guard.reaching(guard.scratch), flask.keeping_applications() if flask else nullcontext():
         return load_app(pytestconfig.getini("coord_app"))
 
 

@@ -69,3 +69,39 @@ def test_imports_reach_no_cluster_and_unnoticed_failures_are_shown(start, tmp_pa
     assert f"{end} in" in log, log
     assert "has failed and waits: KeyError: 'tea'" in log
     assert 'shop.py", line' in log
+
+
+FACTORY = """
+import flask
+from coord.integrations.flask import init_app
+from coord.workers import App
+
+jobs = App()
+where = jobs.job(name="where")(lambda: flask.current_app.name)
+
+def create(name):
+    init_app(jobs, flask.Flask(name))
+"""
+WITH_OWN_APPLICATION = """
+import pytest
+from factory import create, where
+
+@pytest.fixture(scope="session")
+def web():
+    create("testing")
+
+def test_where(web, kit):
+    assert where.enqueue().result() == "testing"
+"""
+
+
+def test_the_import_of_the_app_does_not_replace_the_flask_application_of_a_test(start, tmp_path):
+    pytest.importorskip("flask")
+    (tmp_path / "factory.py").write_text(FACTORY)
+    (tmp_path / "wsgi.py").write_text("from factory import create, jobs\ncreate('production')")
+    (tmp_path / "test_shop.py").write_text(WITH_OWN_APPLICATION)
+    (tmp_path / "pytest.ini").write_text("[pytest]\ncoord_app = wsgi\n")
+    command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"
+    start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
+    log = (tmp_path / "log").read_text()
+    assert "1 passed in" in log, log
