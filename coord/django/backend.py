@@ -55,7 +55,7 @@ from coord.errors import Misuse
 from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
-from coord.workers.facade.load import import_all
+from coord.workers.facade.importing import import_all
 from coord.workers.jobs.headers import ROW_ID
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus

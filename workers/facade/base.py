@@ -105,7 +105,7 @@ class AppBase(HidesPlumbing):
                 "any" spreads many waiting programs over all nodes.
             include: further modules with job functions, such as "shop.mail". For a package, all its
                 modules except tests and `__main__`. Workers import them, and so do commands that
-                load the application.
+                load the application, and `job_type`.
             codecs: encode arguments and results, in this order: Compression, Encryption,
                 LargeValues.
             bind_queues: run each function only from its declared queue; a job in another one is

@@ -37,6 +37,7 @@ from coord.workers.app.function import (
 from coord.workers.app.habits import refuse_foreign_options
 from coord.workers.app.runnable import Runnable, conducted
 from coord.workers.errors import UnknownFunction
+from coord.workers.facade.importing import import_all, imported
 from coord.workers.facade.producer import Producer
 from coord.workers.jobs.option_types import OptionChanges
 from coord.workers.jobs.options import JobOptions
@@ -334,11 +335,15 @@ class Registry(Producer):
         return {name: job.default_options.queue for name, job in self._jobs.items()}
 
     def job_type(self, name: str) -> JobType[..., Any]:
-        """Return the job function with a name.
+        """Return the job function with a name; import the modules of `include` if it is unknown.
 
         Raises:
             UnknownFunction: there is none; the message lists the existing names.
+            AppNotFound: one of those modules cannot be imported.
         """
+        if name not in self._jobs:
+            for each in self.include:
+                import_all(imported(each, each))
         found = self._jobs.get(name)
         if found is None:
             known = ", ".join(self.names) or "none"

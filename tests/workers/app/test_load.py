@@ -1,5 +1,6 @@
 """Finding an application and the modules its jobs stand in."""
 
+import importlib
 import itertools
 from pathlib import Path
 
@@ -83,3 +84,18 @@ def test_what_is_no_module_cannot_be_included(include: list[str]) -> None:
 
 def test_one_module_may_be_included_as_a_text() -> None:
     assert App(include="shop.mail").include == ("shop.mail",)
+
+
+def test_an_application_in_another_module_is_named(package: Path) -> None:
+    name = package.name
+    write(package, "extensions", APP.format("jobs", []))
+    write(package, "wsgi", f"import {name}.extensions\n")
+    with pytest.raises(AppNotFound, match=rf"let {name}.wsgi import .*{name}.extensions:jobs$"):
+        load_app(f"{name}.wsgi")
+
+
+def test_a_program_finds_an_included_job_by_its_name(package: Path) -> None:
+    name = package.name
+    write(package, "app", APP.format("app", [f"{name}.mail"]))
+    write(package, "mail", JOB.format(package=name, name="send"))
+    assert importlib.import_module(f"{name}.app").app.job_type("send").name == "send"

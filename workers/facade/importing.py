@@ -1,0 +1,42 @@
+"""Imports the modules of an application by their names."""
+
+import importlib
+import pkgutil
+from collections.abc import Callable
+from types import ModuleType
+
+from coord.errors import ErrorCode
+from coord.workers.errors import AppNotFound
+
+
+def import_all(
+    module: ModuleType, on_error: Callable[[str, AppNotFound], None] | None = None
+) -> None:
+    """Import all modules of a package, except tests and `__main__`, which runs when imported.
+
+    Raises:
+        AppNotFound: one cannot be imported, and there is no `on_error` to take its name and that.
+    """
+    for _, name, _ in pkgutil.iter_modules(getattr(module, "__path__", ())):
+        is_test = name in ("tests", "conftest") or name.startswith("test_")
+        if name.isidentifier() and name != "__main__" and not is_test:
+            below = f"{module.__name__}.{name}"
+            try:
+                import_all(imported(below, below), on_error)
+            except AppNotFound as error:
+                if on_error is None:
+                    raise
+                on_error(below, error)
+
+
+def imported(path: str, name: str) -> ModuleType:
+    """Import a module, or raise AppNotFound with `path` and the cause."""
+    try:
+        return importlib.import_module(name)
+    except (ImportError, TypeError, ValueError) as error:  # the last two: an invalid name
+        raise not_found(f"{path}: {error}") from error
+
+
+def not_found(why: str) -> AppNotFound:
+    """Return the error for an application or a module that cannot be loaded."""
+    return AppNotFound(why, ErrorCode.INVALID_OPTION)
