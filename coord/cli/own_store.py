@@ -11,6 +11,7 @@ import click
 from coord.client.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_from
 from coord.old_names.renamed import add_old_names
 
+HELPER = "store-declarations"
 _READ_ONLY = frozenset(
     {
         *("dead", "doctor", "explain", "follow", "get", "health", "history", "inspect", "items"),
@@ -29,11 +30,17 @@ def warn_own_store(endpoints: str | None) -> None:
     """
     context = click.get_current_context(silent=True)
     name = context.info_name if context is not None else None
-    if not endpoints_from(endpoints, os.environ) and name not in _READ_ONLY:
+    if not endpoints_from(endpoints, os.environ) and name not in _READ_ONLY and not is_helper():
         warning = (
             f"neither --endpoints nor {ENDPOINTS_VARIABLE} names a cluster; using {own_store()}"
         )
         click.echo(f"coord: {warning}", err=True)
+
+
+def is_helper() -> bool:
+    """Return whether a worker has started this command, and has said itself which store it uses."""
+    context = click.get_current_context(silent=True)
+    return context is not None and context.command.name == HELPER
 
 
 def own_store() -> str:

@@ -42,7 +42,7 @@ NODES_MAX = 9
 )
 @click.option(
     "--base-port", type=click.IntRange(1, 65000), default=7400, show_default=True,
-    help="Node i listens on BASE + 10 i + 1 for peers and BASE + 10 i + 2 for clients.",
+    help="Node i, from 1 on, listens on BASE + 10 i + 1 for peers and BASE + 10 i + 2 for clients.",
 )  # fmt: skip
 @click.option(
     "--ready-file",

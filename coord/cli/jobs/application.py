@@ -14,6 +14,7 @@ from click.core import ParameterSource
 
 from coord.cli.access import own_connection, use_connection
 from coord.cli.jobs.app_name import checked_app_name
+from coord.cli.own_store import is_helper
 from coord.client.connection import split_warning
 from coord.client.ops import key_bytes
 from coord.client.settings import ENDPOINTS_VARIABLE
@@ -86,7 +87,7 @@ def job_space(command: Callable[..., Any]) -> Callable[..., Any]:
         given |= {"app": app} if "app" in takes else {}
         places = places_for(space, loaded and app)
         is_embedded = given["endpoints"] is None and not os.getenv(ENDPOINTS_VARIABLE, "").strip()
-        if loaded and space is None and is_embedded:
+        if loaded and space is None and is_embedded and not is_helper():
             _warn_if_shared(loaded.app)
         return command(*args, places=places, **given)
 

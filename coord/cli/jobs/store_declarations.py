@@ -10,6 +10,7 @@ from coord.cli.exits import exit_code
 from coord.cli.jobs.application import named_app
 from coord.cli.jobs.declaration_keeper import HELD_UP
 from coord.cli.jobs.job_store import with_job_store
+from coord.cli.own_store import HELPER
 from coord.errors import CoordError, ErrorCode
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.catalog import Catalog
@@ -24,7 +25,7 @@ _DONE = {"add": "added", "change": "changed", "remove": "removed"}
 log = structlog.get_logger("workers")
 
 
-@click.command()
+@click.command(name=HELPER)
 @click.option("--digest")
 @click.option("--worker")
 @click.option("--log-level")

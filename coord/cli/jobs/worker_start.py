@@ -120,7 +120,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     envvar="COORD_APP",
     callback=_app,
     help="The application: package.module:attribute, or a module that has one App. "
-    "Required, except with --only-steward.",
+    "Required, to run jobs.",
 )
 @click.option(
     "--include",
@@ -592,6 +592,7 @@ async def _served(
 
 
 def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
+    structlog.get_logger("workers").info("a file has changed; reloading the application")
     worker.restart_children()
     for each in relays:
         each.restart()

@@ -5,10 +5,13 @@ import json
 import sys
 from unittest import mock
 
+import click
 import pytest
 from click.testing import CliRunner
 
+from coord.cli.jobs.store_declarations import store_declarations
 from coord.cli.main import main
+from coord.cli.own_store import warn_own_store
 from coord.workers import Job, NewJob
 
 SHOP = """
@@ -102,3 +105,11 @@ def test_the_help_leads_with_jobs_and_common_options():
     assert CliRunner().invoke(main, ["--help"]).stdout.split(":\n")[3].startswith("  dev ")
     text = CliRunner().invoke(main, ["worker", "start", "--help"]).stdout
     assert text.index("--slots") < text.index("\nOptions:") < text.index("--preload")
+
+
+def test_the_helper_of_a_worker_does_not_repeat_which_store_it_uses(monkeypatch, capsys):
+    monkeypatch.delenv("COORD_ENDPOINTS", raising=False)
+    for command, warns in (store_declarations, False), (main, True):
+        with click.Context(command):
+            warn_own_store(None)
+        assert ("names a cluster" in capsys.readouterr().err) == warns
