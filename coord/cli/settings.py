@@ -14,6 +14,7 @@ from typing import Any
 import attrs
 import click
 
+from coord.cli.common_first import CommonFirstCommand
 from coord.cli.settings_file import option_name, read_settings
 from coord.errors import ErrorCode, Misuse
 
@@ -63,15 +64,14 @@ def sources() -> Sources:
     return found
 
 
-class ConfigurableCommand(click.Command):
+class ConfigurableCommand(CommonFirstCommand):
     """A command whose options can be variables `COORD_<TABLE>_<OPTION>` and keys of a file.
 
     Args:
         name: name of the command.
         table: name of the command in variables and files, one of `settings_file.TABLES`; None:
             `name`.
-        common: the names of the parameters that most people need.
-        attributes: those of click.Command.
+        attributes: those of CommonFirstCommand.
     """
 
     def __init__(
@@ -79,11 +79,9 @@ class ConfigurableCommand(click.Command):
         name: str | None,
         *,
         table: str | None = None,
-        common: Iterable[str] = (),
         **attributes: Any,
     ) -> None:
         super().__init__(name, **attributes)
-        self._common = tuple(common)
         self.table = table or name or ""
         self._prefix = f"COORD_{self.table.upper()}_"
         self._config = click.Option(
@@ -143,22 +141,13 @@ class ConfigurableCommand(click.Command):
         except click.UsageError as error:
             raise click.UsageError(_with_origins(error.format_message(), ctx), ctx) from error
 
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the options, each with its variable, and the common ones first."""
-        sections: dict[str, list[tuple[str, str]]] = {"Common options": [], "Options": []}
-        for option in self.get_params(ctx):
-            if isinstance(option, click.Option):
-                shown = copy.copy(option)
-                if option in self.params:
-                    shown.envvar = self.variables(option)
-                    shown.show_envvar = True
-                if record := shown.get_help_record(ctx):
-                    title = "Common options" if option.name in self._common else "Options"
-                    sections[title].append(record)
-        for title, records in sections.items():
-            if records:
-                with formatter.section(title):
-                    formatter.write_dl(records)
+    def _shown(self, option: click.Option) -> click.Option:
+        """Return the option with its variables."""
+        shown = copy.copy(option)
+        if option in self.params:
+            shown.envvar = self.variables(option)
+            shown.show_envvar = True
+        return shown
 
     def _find(self, typed: Mapping[str, Any]) -> Sources:
         """Find the other options: first in the environment, then in the file."""

@@ -12,6 +12,7 @@ from coord import aio
 from coord.certificates.port import PortTls
 from coord.cli.access import access, tls_access_options
 from coord.cli.arguments import SECONDS
+from coord.cli.common_first import CommonFirstCommand
 from coord.cli.console_process import check_installed
 from coord.cli.jobs.application import app_flag, load_for, places_for, space_option
 from coord.cli.own_store import warn_own_store
@@ -29,7 +30,9 @@ def _base_path(text: str) -> str:
     return path
 
 
-@click.command(name="console")
+@click.command(
+    name="console", cls=CommonFirstCommand, common=("listen", "allow_remote", "app", "endpoints")
+)
 @click.option(
     "--listen",
     metavar="HOST:PORT",

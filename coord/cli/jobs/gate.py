@@ -7,6 +7,7 @@ from typing import Any, Literal
 import click
 
 from coord.cli.arguments import SECONDS
+from coord.cli.common_first import CommonFirstCommand
 from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.gate_condition import condition_of, condition_options
 from coord.cli.jobs.job_store import with_job_store
@@ -38,7 +39,11 @@ def gate() -> None:
     """
 
 
-@gate.command(name="set")
+@gate.command(
+    name="set",
+    cls=CommonFirstCommand,
+    common=("queue", "rearm", "sizes", "waited", "drained", "signals", "any_of", "app"),
+)
 @click.argument("name")
 @click.option("--queue", default="", help="Close this queue until the gate opens.")
 @click.option(

@@ -5,6 +5,7 @@ from functools import partial
 
 import click
 
+from coord.cli.common_first import CommonFirstCommand
 from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_flows import typed_value
 from coord.cli.jobs.job_store import with_job_store
@@ -36,7 +37,9 @@ _ORDER = (
 _ENDED = ((State.DEAD,), (State.CANCELLED, State.EXPIRED, State.DONE))
 
 
-@click.command(name="list")
+@click.command(
+    name="list", cls=CommonFirstCommand, common=("states", "name", "limit", "watch", "form", "app")
+)
 @click.argument("queue", required=False)
 @click.option(
     "--state",

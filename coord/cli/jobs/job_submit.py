@@ -6,6 +6,7 @@ from typing import Any
 import click
 import msgspec
 
+from coord.cli.common_first import CommonFirstCommand
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.job_flags import job_flags
 from coord.cli.jobs.job_flows import IDEMPOTENCY_KEY, PLAINTEXT, checked_value
@@ -17,7 +18,11 @@ from coord.workers.jobs.options import OPTIONS
 from coord.workers.jobs.store import JobStore
 
 
-@click.command(name="submit")
+@click.command(
+    name="submit",
+    cls=CommonFirstCommand,
+    common=("queue", "priority", "delay_ms", "at", "attempts_max", "app"),
+)
 @click.argument("name")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @click.option(

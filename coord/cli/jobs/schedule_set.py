@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from coord.cli.common_first import CommonFirstCommand
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.known_names import known_option, warn_if_unrunnable
 from coord.cli.jobs.schedule_options import Said, schedule_options
@@ -23,7 +24,11 @@ from coord.workers.views.schedule_text import COLUMNS, as_json, line, row, zone_
 SHOWN = 5
 
 
-@click.command(name="set")
+@click.command(
+    name="set",
+    cls=CommonFirstCommand,
+    common=("cron", "zone", "every_ms", "job", "pipeline", "queue", "dry_run", "app"),
+)
 @click.argument("name")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @schedule_options

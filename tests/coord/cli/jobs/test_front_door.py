@@ -113,3 +113,14 @@ def test_the_helper_of_a_worker_does_not_repeat_which_store_it_uses(monkeypatch,
         with click.Context(command):
             warn_own_store(None)
         assert ("names a cluster" in capsys.readouterr().err) == warns
+
+
+@pytest.mark.parametrize("line", ["schedule set", "job submit", "job list", "gate set", "console"])
+def test_the_help_of_a_command_with_many_options_leads_with_the_common_ones(line):
+    command = main
+    for word in line.split():
+        command = command.get_command(click.Context(command), word)
+    assert set(command.common) <= {each.name for each in command.params}
+    text = CliRunner().invoke(main, [*line.split(), "--help"]).stdout
+    common, others = text.split("\nCommon options:")[1].split("\nOptions:")
+    assert ("--app" in common, "--cacert" in others) == (True, True)
