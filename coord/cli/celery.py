@@ -6,7 +6,7 @@ import click
 import msgspec
 
 from coord.celery.overview import celery_queues, celery_spaces, celery_tasks
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 
@@ -66,7 +66,9 @@ async def tasks(client: SessionStore, form: Format, queue: str, space: str, limi
         coord celery tasks
         coord celery tasks mail --limit 10
     """
-    _print(form, await celery_tasks(client, queue, space, limit))
+    found = await celery_tasks(client, queue, space, limit + 1)
+    _print(form, found[:limit])
+    warn_cut(len(found) > limit, limit, "tasks")
 
 
 def _print(form: Format, views: list[Any]) -> None:

@@ -15,6 +15,7 @@ from coord.cli.output import (
     print_bytes,
     print_json,
     print_kvs_table,
+    warn_cut,
     write_out,
 )
 from coord.client import large_reads
@@ -83,6 +84,7 @@ def get(
         print_bytes(*(kv.value for kv in reply.kvs))
     else:
         print_get(reply)
+    warn_cut(reply.more and not op.count_only, op.limit, "keys")
 
 
 def get_op(

@@ -53,6 +53,12 @@ def print_json(value: object) -> None:
     click.echo(json.dumps(value, separators=(",", ":")))
 
 
+def warn_cut(is_cut: bool, limit: int, what: str, advice: str = "raise --limit") -> None:
+    """Say on stderr that a list has left something out, if it has."""
+    if is_cut:
+        click.echo(f"coord: there are more than these {limit} {what}; {advice}", err=True)
+
+
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
     """Write a table; in colour only on a terminal."""
     # Only here, because importing it takes longer than most commands.

@@ -9,7 +9,7 @@ from coord.cli.demo.index.search import NoIndex, newest_index
 from coord.cli.demo.index.search import search as find
 from coord.cli.demo.index.words import phrases_of
 from coord.cli.exits import ExitCode
-from coord.cli.output import print_bytes
+from coord.cli.output import print_bytes, warn_cut
 
 
 @click.command(name="search", context_settings={"ignore_unknown_options": True})
@@ -47,12 +47,14 @@ def search(place: Path, words: tuple[str, ...], limit: int, form: str) -> int:
     if not phrases_of(query):
         click.echo(f"coord: {query!r} has no letter and no digit: nothing to search for", err=True)
     try:
-        hits = find(newest_index(place), query, limit)
+        hits = find(newest_index(place), query, limit + 1)
     except NoIndex as error:
         raise click.BadParameter(str(error), param_hint="DIR") from None
+    hits, is_cut = hits[:limit], len(hits) > limit
     if form == "json":
         click.echo(msgspec.json.encode({"query": query, "hits": hits}))
     else:
         for hit in hits:
             print_bytes(f"{hit.path}:{hit.line}: {hit.text}".encode())  # independent of the locale
+    warn_cut(is_cut, limit, "files")
     return ExitCode.OK if hits else ExitCode.NOT_DONE

@@ -6,7 +6,7 @@ import click
 import msgspec
 
 from coord.cli.jobs.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.workers.jobs.activity import Activity
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
@@ -35,9 +35,14 @@ async def activity(store: JobStore, form: Format, words: Sequence[str], limit: i
     """
     records: list[Activity] = []
     async for _, record in store.activity.newest():
-        if len(records) == limit:
-            break
         records += [record] if record.has(" ".join(words)) else []
+        if len(records) > limit:
+            break
+    _print(records[:limit], form)
+    warn_cut(len(records) > limit, limit, "records")
+
+
+def _print(records: Sequence[Activity], form: Format) -> None:
     if form is Format.JSON:
         print_json(msgspec.to_builtins(records))
         return

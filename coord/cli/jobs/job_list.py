@@ -10,7 +10,7 @@ from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_flows import typed_value
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.redraw import shown, watch_option
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.workers.flows.search import first_matching
 from coord.workers.flows.store import suspended_lines
 from coord.workers.flows.suspensions import suspended_jobs
@@ -126,8 +126,7 @@ async def list_(
         is_cut = len(jobs) > limit
         jobs = sorted(jobs[:limit], key=_place_in_list)
         _print_jobs(jobs, {} if ids else await suspended_lines(store.site, jobs), form, ids=ids)
-        if is_cut:
-            click.echo(f"coord: there are more than these {limit} jobs; raise --limit", err=True)
+        warn_cut(is_cut, limit, "jobs")
 
     prefix = store.places.queue(queue).prefix if queue else store.places.queues
     await shown(store.client, prefix, show_all, watch=watch)

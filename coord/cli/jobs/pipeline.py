@@ -14,7 +14,7 @@ from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.removed_options import removed_options, removed_stages
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.jobs.schedule_store import this_person
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.errors import Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.job import JobId
@@ -119,7 +119,8 @@ async def list_(
     pipelines = _pipelines(store)
 
     async def show_all() -> None:
-        found = await pipelines.list(ended=ended, limit=limit, after=after)
+        found = await pipelines.list(ended=ended, limit=limit + 1, after=after)
+        found, is_cut = found[:limit], len(found) > limit
         if form is Format.JSON:
             print_json([run_json(name, run) for name, run in found])
         elif form is Format.TABLE:
@@ -128,6 +129,8 @@ async def list_(
         else:
             for name, run in found:
                 click.echo(f"{name} {run.name} {run.state.value} {run.info or ''}".rstrip())
+        if is_cut:
+            warn_cut(is_cut, limit, "pipelines", f"go on with --after {found[-1][0]}")
 
     prefix = pipelines.places.ended if ended else pipelines.places.live
     await shown(store.client, prefix, show_all, watch=watch)

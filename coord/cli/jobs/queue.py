@@ -10,12 +10,12 @@ from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.known_names import known_option, known_queues, warn_unknown
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.skipped_undos import warn_of_skipped_undos
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.cli.recipes.items import under_former_name
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find
+from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.queues import QueueView, views
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
@@ -197,7 +197,10 @@ async def dead(store: JobStore, form: Format, name: str, limit: int, watch: bool
     """
 
     async def show_all() -> None:
-        await _print_dead(store, form, name, limit)
+        page = await store.list(name, State.DEAD, limit)
+        # The list contains only the jobs; the cause of failure is in the final record.
+        _print_dead([await find(store.site, each.id) or each for each in page.jobs], form)
+        warn_cut(bool(page.after), limit, "jobs")
 
     await shown(store.client, store.places.queue(name).dead, show_all, watch=watch)
 
@@ -244,10 +247,7 @@ async def _print_oldest(store: JobStore, view: QueueView) -> None:
             click.echo(f"next      {found.id} {found.name} since {since}")
 
 
-async def _print_dead(store: JobStore, form: Format, name: str, limit: int) -> None:
-    page = await store.list(name, State.DEAD, limit)
-    # The list contains only the jobs; the cause of failure is in the final record.
-    jobs = [await find(store.site, each.id) or each for each in page.jobs]
+def _print_dead(jobs: Sequence[JobStatus], form: Format) -> None:
     if form is Format.JSON:
         print_json([job_json(each) for each in jobs])
         return

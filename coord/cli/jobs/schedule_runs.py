@@ -10,7 +10,7 @@ from coord.cli.jobs.confirmation import REASON, YES, confirm
 from coord.cli.jobs.removed_options import removed_options, removed_stages
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.jobs.schedule_store import this_person, with_schedules
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.durable import WITH_NEW_KEYS
 from coord.workers.jobs.run_info import due_text
@@ -112,7 +112,9 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
         coord schedule runs nightly
         coord schedule runs nightly -n 400 -w json
     """
-    found, filling = await store.runs(name, limit), await store.get_backfill(name)
+    found, filling = await store.runs(name, limit + 1), await store.get_backfill(name)
+    warn_cut(len(found) > limit, limit, "runs")  # first, because the oldest are left out
+    found = found[-limit:]
     if form is Format.JSON:
         print_json({"runs": list(map(record_json, found)), "backfill": as_json(filling)})
         return

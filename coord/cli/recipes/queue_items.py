@@ -16,6 +16,7 @@ from coord.cli.output import (
     print_json,
     print_table,
     readable,
+    warn_cut,
     write_out,
 )
 from coord.cli.recipes.command_runner import Stage
@@ -203,10 +204,12 @@ async def items(
         await _print_counts(client, prefix, form)
         return
     queue = Queue(client, folder(prefix, name))
-    found = []
+    found, is_cut = [], False
     for place in places or ("ready", "held"):
         start = queue.prefix + f"{place}/".encode()
-        for kv in (await client.get(start, prefix=True, limit=limit)).kvs:
+        reply = await client.get(start, prefix=True, limit=limit)
+        is_cut |= reply.more
+        for kv in reply.kvs:
             holder, _, item = kv.key.removeprefix(start).rpartition(b"/")
             found.append((place, readable(item), readable(holder), kv.claims, kv.value))
     if form is Format.JSON:
@@ -218,6 +221,7 @@ async def items(
         print_table(("place", "id", "by", "attempts", "body"), found)
     else:
         print_bytes(*(f"{row[0]} {row[1]} {row[2] or '-'} ".encode() + row[4] for row in found))
+    warn_cut(is_cut, limit, "items of a state")
 
 
 async def _print_counts(client: KeyStore, prefix: str, form: Format) -> None:

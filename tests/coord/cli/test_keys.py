@@ -236,3 +236,10 @@ def test_the_exit_code_tells_whether_it_happened(
     assert result.stderr.startswith("coord: ")
     assert result.stderr.count("\n") == 1
     assert coord_command.client.closed
+
+
+@pytest.mark.parametrize("more", [False, True])
+def test_get_says_when_its_limit_has_left_keys_out(coord_command: Any, more: bool) -> None:
+    reply = RangeReply(6, (KeyValue(b"a", b"1", 2, 2, 1),), more, 1 + more)
+    result = coord_command("get", "a", "--prefix", "--limit", "1", get=reply)
+    assert ("raise --limit" in result.stderr) == more

@@ -11,6 +11,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
+from coord.cli.jobs.activity import activity
 from coord.cli.jobs.apply import apply, export
 from coord.cli.jobs.doctor import doctor
 from coord.cli.jobs.errors import errors
@@ -30,6 +31,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 
 COMMANDS = {
+    "activity": activity,
     "apply": apply,
     "doctor": doctor,
     "errors": errors,

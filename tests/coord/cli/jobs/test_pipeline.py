@@ -285,3 +285,10 @@ def test_empty_names_and_names_with_blanks_are_refused(
     refused = coord_command("pipeline", "start", "-", given=source)
     assert refused.exit_code == 2
     assert words in refused.output
+
+
+def test_a_list_that_is_cut_says_where_to_go_on(coord_command: JobCommands, spec: str) -> None:
+    first, second = (coord_command("pipeline", "start", spec).stdout.strip() for _ in range(2))
+    cut = coord_command("pipeline", "list", "--limit", "1")
+    assert (second in cut.stdout, f"--after {first}" in cut.stderr) == (False, True)
+    assert not coord_command("pipeline", "list", "--limit", "2").stderr

@@ -137,3 +137,15 @@ def test_dead_jobs_are_replayed_by_id_or_all_of_them(coord_command: Any) -> None
     assert coord_command("queue", "replay", "mail").exit_code == 2
     astray = coord_command("queue", "replay", "web", str(first))
     assert (astray.exit_code, "is not in the queue web" in astray.stderr) == (2, True)
+
+
+def test_lists_of_dead_jobs_and_of_activity_say_when_they_are_cut(coord_command: Any) -> None:
+    for verb in "pause", "resume":
+        enqueued(coord_command)
+        asyncio.run(buried(coord_command))
+        coord_command("queue", verb, "other")
+    for line in ("queue", "dead", "mail"), ("activity",):
+        for limit, is_cut in (1, True), (2, False):
+            shown = coord_command(*line, "--limit", str(limit), "-w", "json")
+            assert len(json.loads(shown.stdout)) == limit
+            assert ("raise --limit" in shown.stderr) == is_cut

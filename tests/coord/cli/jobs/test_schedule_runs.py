@@ -98,3 +98,10 @@ def test_unclear_requests_are_refused(schedule: Schedules, options: tuple[str, .
 def test_a_rounded_parameter_is_warned_of(schedule, command, name, warns):
     said = schedule(command, "n", "--param", f"{name}=1.00000000000000000001").stderr
     assert ("is rounded to 1.0" in said) is warns
+
+
+def test_a_list_of_runs_that_is_cut_says_so_and_has_the_newest(schedule: Schedules) -> None:
+    ids = [schedule.json("run", "n", "--overlap")["job"] for _ in range(2)]
+    assert [each["id"] for each in schedule.json("runs", "n", "-n", "1")["runs"]] == ids[1:]
+    assert "raise --limit" in schedule("runs", "n", "-n", "1").stderr
+    assert not schedule("runs", "n", "-n", "2").stderr

@@ -255,3 +255,9 @@ def test_a_command_line_that_cannot_work_is_misuse_told_in_one_line(
     assert said in result.stderr
     assert result.stderr.count("\n") == 1
     assert coord_command.cluster.store.key_count == 0
+
+
+def test_a_list_that_is_cut_says_so(coord_command: Any) -> None:
+    _put(coord_command, "one", "two")
+    assert "raise --limit" in coord_command("items", "list", "mail", "--limit", "1").stderr
+    assert not coord_command("items", "list", "mail", "--limit", "2").stderr
