@@ -2,12 +2,14 @@
 
 import importlib
 import sys
+from pathlib import Path
 
 import pytest
 
 from coord.errors import Misuse
 from coord.workers import App, JobFailed, Kit
 from coord.workers.app.catalog import Catalog
+from coord.workers.jobs.job import decode_job, encode_job
 
 app = App(strict=True, bind_queues={"add": ["sums.*"]})
 
@@ -85,3 +87,11 @@ def test_a_function_that_has_moved_runs_with_a_warning(declare, tmp_path, caplog
     with Kit(worker):
         assert worker.enqueue(call).result() == "new_home"
     assert "a call of old_home.cleanup runs new_home.cleanup" in caplog.text
+
+
+def test_the_module_of_a_call_is_stored_and_read_as_ever(declare):
+    golden = (Path(__file__).parents[2] / "golden/called-module-1.json").read_bytes().strip()
+    assert encode_job(declare("stored_jobs").call().new_job(0).job) == golden
+    worker = declare("other_jobs").app
+    with Kit(worker), pytest.raises(JobFailed, match=r"call of stored_jobs\.cleanup"):
+        worker.handle(worker.jobs.enqueue("default", decode_job(golden))).result()
