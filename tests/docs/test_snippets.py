@@ -103,9 +103,9 @@ def test_a_value_passes_the_codecs_unchanged(page, monkeypatch):
 
 
 @runs("jobs/gates.md")
-def test_the_gate_releases_its_jobs(page, shop):
-    page.run("gates.wait")
-    shop.app.enqueue_many([shop.publish.options(queue="deploy").call()] * 3)
+def test_the_gate_releases_its_jobs(page):
+    app = page.run("gates.wait").app
+    app.enqueue_many([job(app, "publish", lambda: None).options(queue="deploy").call()] * 3)
     page.run()
     assert page.kit.counts("deploy")[State.DONE] == 3
 
