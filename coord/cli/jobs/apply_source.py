@@ -52,7 +52,7 @@ async def read_sources(
     path, declared = file or loaded.path, dict(loaded.declared.sources)
     if file:  # on a thread, because it may use the blocking methods of its application
         declared = await asyncio.get_running_loop().run_in_executor(None, _declared_by, file)
-    own = [] if file else await _of_application(store, loaded.app, options)
+    own = [] if file else await of_application(store, loaded.app, options)
     if own and not declared and name is None:
         return own
     if not declared and name is None:
@@ -66,7 +66,7 @@ async def read_sources(
     return own + [await _compared(store, each, declared[each], {}, **options) for each in declared]
 
 
-async def _of_application(store: ManifestStore, app: App, options: dict[str, Any]) -> list[Source]:
+async def of_application(store: ManifestStore, app: App, options: dict[str, Any]) -> list[Source]:
     """Return the source of `periodic` and its like, unless the application has never had one."""
     release = Release(store.client, store.reconciler.places, *app._release)
     if not await release.has_work():

@@ -7,10 +7,15 @@ import click
 
 from coord.celery.overview import celery_holds
 from coord.cli.exits import ExitCode
+from coord.cli.jobs.application import named_app
+from coord.cli.jobs.apply_source import of_application
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import NotDone
+from coord.diagnostics.finding import Finding, Severity, warning
+from coord.errors import CoordError, NotDone
+from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.store import JobStore
+from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.facts import find_facts
 from coord.workers.overview.findings import findings, is_healthy
 from coord.workers.overview.report import document, lines, write_archive
@@ -57,6 +62,9 @@ async def doctor(
         )
         facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
     found = findings(facts)
+    if facts.overview is not None:
+        found += await _unstored(store)
+        found.sort(key=lambda each: list(Severity).index(each.severity))
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, found, endpoints, with_values=with_values)
     if form is Format.JSON:
@@ -75,3 +83,17 @@ async def doctor(
         click.echo(f"wrote {out}", err=True)
     if not is_healthy(found):
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+async def _unstored(store: JobStore) -> list[Finding]:
+    """Find what the application in -A declares, and neither a worker nor a person has stored."""
+    if (loaded := named_app()) is None:
+        return []
+    manifests = ManifestStore(store, Catalog(loaded.app))
+    try:
+        sources = await of_application(manifests, loaded.app, {"prune": True})
+    except CoordError as error:
+        return [warning("declarations", f"cannot be compared with the store: {error}")]
+    text = f"is not stored as {loaded.path} declares it; see coord diff -A {loaded.path}"
+    changes = (each for source in sources for each in source.changes if each.action != "keep")
+    return [warning(f"{each.kind} {each.name}", text) for each in changes]

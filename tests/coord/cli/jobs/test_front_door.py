@@ -80,6 +80,13 @@ def test_apply_stores_the_declarations_and_removes_the_last(coord_command, shop)
     assert applied() == [("closed", "remove")]
 
 
+def test_the_doctor_finds_declarations_that_are_not_stored(coord_command, shop):
+    finding = "gate closed: is not stored as first_shop declares it"
+    assert finding in coord_command("doctor", "-A", "first_shop").stdout
+    coord_command("apply", "-A", "first_shop")
+    assert finding not in coord_command("doctor", "-A", "first_shop").stdout
+
+
 @pytest.mark.parametrize(
     ("line", "hint"),
     [
