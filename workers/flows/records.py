@@ -32,6 +32,7 @@ POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
 UNKEPT_NOTE = "its result cannot be kept"
 SHARED_CRASH_NOTE = "its process has died with other jobs in it"
+IN_DOUBT_NOTE = "it may have run in part or in full"
 LOST_KIND = "WorkerLost"  # the kind of error of an attempt whose end nobody has seen
 ENDINGS = "@ending."
 NOTHING = msgspec.msgpack.encode(None)

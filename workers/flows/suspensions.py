@@ -16,6 +16,7 @@ from coord.workers.flows.records import Record, decode_record, encode_record
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.error_kinds import ErrorKind
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site
@@ -50,6 +51,17 @@ def indexing(keys: FlowKeys, stored: bytes) -> TxnOp:
     if not stored or (record := decode_record(stored)) is None:
         return ops.delete(keys.suspended)
     return ops.put(keys.suspended, encode_record(replace(record, error="", note="")))
+
+
+def check_retry(job: JobId, stored: bytes) -> None:
+    """Refuse to retry a job with this stored suspension if a step of it is in doubt.
+
+    Raises:
+        NotReplayable: it is; the message names the decisions.
+    """
+    record = decode_record(stored)
+    if record is not None and b"again" in record.hint.split():
+        raise NotReplayable(f"job {job} needs a decision instead of a retry: {record.note}")
 
 
 async def suspended_jobs(site: Site, queue: str) -> AsyncIterator[dict[JobId, Record]]:

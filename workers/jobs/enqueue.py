@@ -644,14 +644,18 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
     for _ in range(TRIES_MAX):
         found = await find_surely(site, job_id)
         keys = FlowKeys(site.places, job_id)
-        is_suspended = found.state is State.LATER and (await site.client.get(keys.suspension)).kvs
-        if not (found.state is State.DEAD or is_suspended) or found.job is None:
+        is_later = found.state is State.LATER
+        suspensions = (await site.client.get(keys.suspension)).kvs if is_later else ()
+        if not (found.state is State.DEAD or suspensions) or found.job is None:
             hint = "; `coord job wake` runs it now" if found.state is State.LATER else ""
             raise NotReplayable(
                 f"job {job_id} is {found.state.label}; only dead jobs can be replayed{hint}"
             )
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
-        if is_suspended:  # like a dead function, it forgets the failure at which it has stopped
+        if suspensions:  # like a dead function, it forgets the failure at which it has stopped
+            # Journals are built on jobs, so their part is loaded by name.
+            flows = importlib.import_module("coord.workers.flows.suspensions")
+            flows.check_retry(job_id, suspensions[0].value)
             noted.append(ops.put(keys.prefix + DEAD.encode()))
         is_done = None
         if found.job.is_staged and found.state is State.DEAD:

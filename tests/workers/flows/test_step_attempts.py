@@ -13,7 +13,8 @@ from coord.recipes.mirror import Mirror
 from coord.testing.local import in_loop
 from coord.workers import App, FlowStore, Hooks, Kit, RunningStep, State, Suspension
 from coord.workers.flows.records import SHARED_CRASH_NOTE, Status, encode_record
-from coord.workers.jobs.durable import RECORDS, FlowKeys
+from coord.workers.jobs.durable import DEAD, RECORDS, FlowKeys
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.format_level import FormatLevel
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
@@ -172,7 +173,6 @@ async def suspended(world: World) -> str:
     ("decision", "effects"),
     [
         ("again", ["wired", "wired"]),
-        ("retry", ["wired", "wired"]),
         ("answer", ["wired"]),
         ("cancel", ["wired", "undone"]),
     ],
@@ -194,18 +194,25 @@ async def test_a_single_attempt_that_is_lost_waits_for_a_person(
         assert "is in doubt" in await suspended(world)
         await world.store.wake(job_id)
         await world.asleep(job_id)
+        with pytest.raises(NotReplayable, match="needs a decision instead of a retry"):
+            await world.store.replay(job_id)
+        assert "coord job retry" not in "".join(journal_lines(await flows.view(job_id)))
+        # The retry of its pipeline leaves this mark, and decides nothing either.
+        await world.store.client.put(FlowKeys(KeyLayout(), job_id).prefix + DEAD.encode(), b"")
+        await world.store.wake(job_id)
+        await world.asleep(job_id)
         assert shop.effects == ["wired"]
         match decision:
             case "again":
                 await flows.resolve(job_id, "again")
-            case "retry":
-                await world.store.replay(job_id)
             case "answer":
                 await flows.answer(job_id, "note#1", "sent")
             case _:
                 await world.store.cancel(job_id)
         await world.store.wait(job_id)
     assert shop.effects == effects
+    record = (await flows.view(job_id)).records["0/note#1"]
+    assert ("may have run" in record.note) == (decision == "cancel")
 
 
 @in_loop

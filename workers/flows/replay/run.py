@@ -26,7 +26,9 @@ from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import Answer, Change, Sleep
 from coord.workers.flows.reachable import import_ahead
 from coord.workers.flows.records import (
+    IN_DOUBT_NOTE,
     JOURNAL_BYTES_MAX,
+    LOST_KIND,
     PASSED,
     RECORDS_MAX,
     SUSPENDED,
@@ -373,6 +375,8 @@ class Run:
             return (yield from work(record))
         except _MustCancel:
             self.was_cancelled = True
+            if self.journal.records.get(call.name, record).error_kind == LOST_KIND:
+                record = replace(record, note=IN_DOUBT_NOTE)
             return self.finish(call, record, Status.CANCELLED, error=self.cancel)
         except CancelledError:
             if self.halt is None and not self.is_frozen:

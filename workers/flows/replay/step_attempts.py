@@ -25,6 +25,7 @@ from coord.workers.flows.identity import READ
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import Failure, HasLevel, Limit, StepStarted, Write
 from coord.workers.flows.records import (
+    IN_DOUBT_NOTE,
     LOGS_BYTES_MAX,
     LOST_KIND,
     NOTHING,
@@ -48,7 +49,6 @@ from coord.workers.jobs.job import Attempt, wait_ms
 from coord.workers.jobs.tracebacks import short_headline
 
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
-_IN_DOUBT = "it may have run in part or in full"
 
 
 class StepAttempts:
@@ -114,7 +114,7 @@ class StepAttempts:
             record = self._count(call, replace(
                 record, status=Status.WAITING, attempts=record.attempts + 1, due_unix_ms=0,
                 ended_unix_ms=run.now_unix_ms(), error_kind=LOST_KIND,
-                error=f"{LOST_KIND}: {how}; {_IN_DOUBT}",
+                error=f"{LOST_KIND}: {how}; {IN_DOUBT_NOTE}",
             ))  # fmt: skip
             run.journal.note_progress()  # the loss counts against the step instead of the job
         elif record.status is Status.CRASHED:
@@ -140,16 +140,12 @@ class StepAttempts:
         what = "is in doubt" if is_lost else f"has raised {record.error_kind}"
         cause = f"{call.label} at {call.line} {what} after its last attempt"
         note = (
-            f"{cause}: {_IN_DOUBT}. If it has had its effect, use `coord job answer {job} "
+            f"{cause}: {IN_DOUBT_NOTE}. If it has had its effect, use `coord job answer {job} "
             f"'{name}' VALUE`. If not, use `coord job resolve {job} again`"
         )
         resolution = resolution_name(call.label, call.line, call.name)
-        try:
-            run.decision(Doubt(resolution, "again", call.line, cause, note))
-        except Suspended:
-            run.journal.amend(call.name, replace(record, is_fatal=True))  # so that a retry decides
-            raise
-        return run.journal.keep(call.name, replace(record, attempts=0, is_fatal=False))
+        run.decision(Doubt(resolution, "again", call.line, cause, note))
+        return run.journal.keep(call.name, replace(record, attempts=0))
 
     # --- one attempt ---
 
