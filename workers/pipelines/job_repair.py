@@ -7,9 +7,10 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Refused
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import Pages, read_keys
+from coord.workers.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.role_fallback import if_permitted, send
@@ -32,6 +33,7 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.run_steps import check_not_replaced
 from coord.workers.pipelines.stage_jobs import removing, reviving
+from coord.workers.pipelines.stops import read_stops, stop_reads
 
 PAGE_RUNS = 64
 GIVEN_UP_NAMED = 10  # in a stage; the activity log has all
@@ -49,6 +51,7 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
 
     Raises:
         Refused: its stage is done, and what has followed cannot be put right.
+        NotReplayable: its pipeline is stopping, and would cancel it.
     """
     assert found.job is not None
     pipeline, stage = stage_of(found.job.group) or ("", "")
@@ -57,7 +60,8 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
         return None
     at = run.stages[stage]
     is_recent = site.timer.now_unix_ms() - at.since_unix_ms < JOINING_MS
-    if run.retries and is_recent and at.state in (StageState.OPEN, StageState.RUNNING):
+    is_joining = run.retries and is_recent and at.state in (StageState.OPEN, StageState.RUNNING)
+    if is_joining and await _stop_cause(site, pipeline, run, stage) is None:
         move = await reviving(site, found.id, found.kv, found.job, at.changes)
         guards = [ops.modified(kv.key, "==", kv.mod_revision), *move.compare]
         return (await send(site.client, site.places, guards, [*move.ops, *noted])).succeeded
@@ -66,6 +70,11 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
     except Refused as error:
         if run.stages[stage].state in STAGE_ENDED_WELL:
             raise
+        if (cause := await _stop_cause(site, pipeline, run, stage)) is not None:
+            raise NotReplayable(
+                f"job {found.id} stays dead, because its pipeline is stopping ({cause}); once that "
+                f"has ended, `coord pipeline retry {pipeline}` continues it"
+            ) from None
         log.warning("job %s runs again, but its pipeline does not go on: %s", found.id, error)
         return None
     at, beside = retry.after.stages[stage], Move((), noted)
@@ -75,6 +84,17 @@ async def retry_job(site: Site, found: JobStatus, noted: tuple[TxnOp, ...]) -> b
         move = await reviving(site, found.id, found.kv, found.job, at.changes)
         beside = Move(move.compare, (*move.ops, *noted))
     return await carry_out(site, retry, overlap=True, beside=beside)
+
+
+async def _stop_cause(site: Site, pipeline: str, run: Run, stage: str) -> str | None:
+    """Return why a pipeline stops the jobs of a stage, even if the steward has not yet noticed."""
+    if run.state is RunState.STOPPING:
+        return run.cause
+    places = PipelineKeys(site.places)
+    reply = await site.client.txn(success=stop_reads(places, pipeline))
+    replies = [each for each in reply.replies if isinstance(each, RangeReply)]
+    stages, stops = read_stops(places, pipeline, replies)
+    return next((each.cause for each in stops if each.applies_to(stage, stages[stage])), None)
 
 
 async def _prepared(

@@ -8,6 +8,7 @@ import pytest
 
 from coord.errors import Misuse, Refused
 from coord.workers import App, Context, Kit, LifecycleEvent, NoRetry, PipelineBuilder, Signal, State
+from coord.workers.errors import NotReplayable
 
 app = App()
 broken: set[object] = set()
@@ -235,3 +236,33 @@ def test_a_schedule_takes_a_thousand_stages(kit) -> None:
     broken.clear()
     made = app.schedules.run("wide", due="2026-01-01")
     assert (state(kit, made), len(ran), max(Counter(ran).values())) == ("done", 1000, 1)
+
+
+@pytest.mark.parametrize("was_retried", [False, True])
+@pytest.mark.parametrize("hard", [False, True])
+def test_a_job_is_not_retried_only_to_be_cancelled(kit, hard, was_retried) -> None:
+    night = PipelineBuilder("held")
+    night.calls("steps", [step.call("a"), step.call("b"), step.options(queue="shut").call("c")])
+    app.jobs.pause("shut")
+    made = failing(kit, night, "a", "b")
+    first, second = kit.jobs("default", State.DEAD)
+    if was_retried:  # the next job would join this repair
+        app.jobs.replay(second.id)
+    app.pipelines.cancel(made, hard=hard)
+    with pytest.raises(NotReplayable, match=f"is stopping.*pipeline retry {made}"):
+        app.jobs.replay(first.id)
+    assert (state(kit, made), kit.jobs("default", State.DEAD)[0].id) == ("cancelled", first.id)
+    app.jobs.replay(first.id)
+    assert (state(kit, made), ran) == ("cancelled", ["a"])
+
+
+def test_a_job_is_not_retried_while_a_timeout_waits_for_the_clean_up(kit) -> None:
+    night = PipelineBuilder("late", timeout="1h")
+    steps = night.calls("steps", [step.call("a"), step.options(queue="shut").call("b")])
+    night.stage(step, "tidy", after=steps, when="always", gate=Signal("go"))("tidy")
+    app.jobs.pause("shut")
+    made = failing(kit, night, "a")
+    kit.advance(hours=2)
+    assert state(kit, made) == "stopping"
+    with pytest.raises(NotReplayable, match="is stopping"):
+        app.jobs.replay(kit.jobs("default", State.DEAD)[0].id)
