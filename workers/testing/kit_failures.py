@@ -63,6 +63,8 @@ class Failures(WorkerCounters):
         """See WorkerCounters."""
         super().count(job, verdict, *args, **kwargs)
         if isinstance(verdict, End) and verdict.ending.state is not State.DEAD:
+            if self._ended:  # a repaired job must not count as dead once its result is gone
+                self._ended.discard(JobId.parse(job))
             return
         job_id, cause = JobId.parse(job), ""
         if isinstance(verdict, End):

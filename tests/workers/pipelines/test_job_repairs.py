@@ -266,3 +266,9 @@ def test_a_job_is_not_retried_while_a_timeout_waits_for_the_clean_up(kit) -> Non
     assert state(kit, made) == "stopping"
     with pytest.raises(NotReplayable, match="is stopping"):
         app.jobs.replay(kit.jobs("default", State.DEAD)[0].id)
+
+
+def test_the_kit_does_not_report_a_repaired_job_whose_result_is_gone() -> None:
+    with Kit(app, check_failures=True) as kit:
+        app.pipelines.retry(failing(kit, invoices("stop"), 1))
+        kit.advance(days=2)
