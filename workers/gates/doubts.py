@@ -30,16 +30,24 @@ from coord.workers.worker_registry import knowing_workers
 
 
 async def doubts(
-    client: KeyStore, places: KeyLayout, condition: Condition, known: Collection[str] = ()
+    client: KeyStore,
+    places: KeyLayout,
+    condition: Condition,
+    known: Collection[str] = (),
+    schedule: str = "",
 ) -> list[str]:
-    """Return warnings about a condition, as far as the user may read; `known` are queues."""
+    """Return warnings about a condition, as far as the user may read.
+
+    The queues in `known`, and `schedule`, count as existing.
+    """
     found: list[str] = []
     with if_permitted():
         found += await _unknown_names(client, places, condition, known)
     with if_permitted():
         found += await _beyond_quotas(client, places, condition)
     with if_permitted():
-        for leaf in (each for each in leaves(condition) if isinstance(each, RunDone)):
+        awaited = (each for each in leaves(condition) if isinstance(each, RunDone))
+        for leaf in (each for each in awaited if each.schedule != schedule):
             if not (await client.get(places.schedules + b"spec/" + leaf.schedule.encode())).kvs:
                 found.append(f"there is no schedule {leaf.schedule!r} to wait for")
     return found

@@ -108,8 +108,12 @@ async def _existing(site: Site, places: PipelineKeys, answer: object) -> str:
     return made
 
 
-async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -> None:
+async def check_gates(
+    client: KeyStore, places: KeyLayout, pipeline: Pipeline, schedule: str = ""
+) -> None:
     """Refuse a valid pipeline that would not work in this space, and warn of doubtful gates.
+
+    `schedule` is the one that is about to be stored with it.
 
     Raises:
         Refused: the pipeline is above the format level of the space.
@@ -126,7 +130,7 @@ async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -
         await check_pipelines_exist(client, places, leaves)
     own = {call.queue for stage in pipeline.stages for call in stage.calls}
     for stage in pipeline.stages:
-        for doubt in await doubts(client, places, stage.gate, own) if stage.gate else ():
+        for doubt in await doubts(client, places, stage.gate, own, schedule) if stage.gate else ():
             log.warning("pipeline %s, stage %s: %s", pipeline.name, stage.name, doubt)
 
 

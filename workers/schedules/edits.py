@@ -152,7 +152,7 @@ class EditContext:
             self.check_ever_due(new)
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
-            await check_gates(self.client, self.places.space, new.pipeline)
+            await check_gates(self.client, self.places.space, new.pipeline, new.name)
         if is_large(new):
             await FormatLevel(self.client, self.places.space).require(2, "so large a pipeline")
         for warning in await self.warnings(old, new):

@@ -304,3 +304,9 @@ def test_waiting_stages_are_not_read_for_other_pipelines(kit, monkeypatch) -> No
     app.schedules.signal("etl", "never", "2026-01-01")
     kit.run()
     assert of("report") == ["01 02"]
+
+
+def test_only_another_schedule_that_is_missing_gets_a_warning(kit, caplog) -> None:
+    schedule("balance", "0 3 * * *", gate=AllOf((RunDone("balance"), RunDone("lod"))))
+    assert "no schedule 'lod'" in caplog.text
+    assert "no schedule 'balance'" not in caplog.text
