@@ -191,7 +191,9 @@ async def run(
         try:
             reply = await desk.client.txn(guards, move.ops, [previous])
         except Refused as error:
-            fire = _for_the_steward(name, fire, error)
+            has_steps = fire.continues and not fire.without_steps
+            if error.code is not ErrorCode.PERMISSION_DENIED or fire.stage or has_steps:
+                raise
             _check_free(known, overlap=overlap)
             if (started := await request_run(site, known, fire, overlap=overlap)) is None:
                 continue
@@ -208,16 +210,6 @@ async def run(
         if job_id is not None and not overlap:
             raise NotEnded(name, job_id)
     raise Contended
-
-
-def _for_the_steward(name: str, fire: Interval, refusal: Refused) -> Interval:
-    """Return the run to request for a role that may not start it; raise if there is none."""
-    has_steps = fire.continues and not fire.without_steps
-    if refusal.code is not ErrorCode.PERMISSION_DENIED or fire.stage or has_steps:
-        raise refusal
-    if fire.continues:
-        log.warning("schedule %s: this role cannot continue a run, so it starts anew", name)
-    return msgspec.structs.replace(fire, continues="", without_steps=False)
 
 
 async def _repair_running(

@@ -22,9 +22,17 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.intervals import Cause, Interval, StartedId, started_id
+from coord.workers.jobs.intervals import (
+    Cause,
+    Interval,
+    StartedId,
+    last_runs,
+    read_fired,
+    started_id,
+)
 from coord.workers.jobs.receipts import Receipts, created_id
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.retries import PreparedRetry
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     no_new_backfill,
@@ -33,6 +41,7 @@ from coord.workers.schedules.firing import (
     unchanged,
 )
 from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.repairs import continuing
 from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure
 
@@ -132,11 +141,26 @@ async def _start(term: Tenure, site: Site, name: str, kv: KeyValue) -> None:
     known = await read_schedule(site.client, at, name)
     if known is None or known.state is None:
         return
-    interval = msgspec.structs.replace(request.interval, cause=Cause.RUN, continues="")
-    move = run_now(at, known, site.timer.now_unix_ms(), overlap=request.overlap, fire=interval)
+    interval = msgspec.structs.replace(request.interval, cause=Cause.RUN)
+    retry = await _continued(site, known, interval) if interval.continues else None
+    now_unix_ms = site.timer.now_unix_ms()
+    move = run_now(at, known, now_unix_ms, overlap=request.overlap, fire=interval, retry=retry)
     proof = [ops.modified(key, "==", kv.mod_revision) for key in (kv.key, at.state(name))]
     proof.append(ops.modified(at.backfill(name), "<", kv.mod_revision))
     scope, prefix = (at.receipts_of(name) + it.encode() for it in (request.scope, request.prefix))
     await Receipts(site, scope, prefix).once(
         at.firings(name), lambda client: client.txn([term.guard(), *proof, *move.compare], move.ops)
     )
+
+
+async def _continued(site: Site, known: ScheduleSnapshot, interval: Interval) -> PreparedRetry:
+    """Return the retry of the pipeline that a request continues.
+
+    Raises:
+        Refused: it cannot continue, or is not the last run of that due time of this schedule.
+    """
+    firings = await read_fired(site.client, site.places, known.schedule.name)
+    last = last_runs(firings).get(interval.due_unix_ms)
+    if interval.stage or last is None or last.job_id != interval.continues:
+        raise Refused("a request can only continue the last run of its due time, as a whole")
+    return await continuing(site, known.schedule, interval)

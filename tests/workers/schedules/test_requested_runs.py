@@ -15,12 +15,17 @@ from coord.recipes.parts.timer import WallTimer
 from coord.simulation.cluster.users import user_ops, users_on
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local_cluster import started_cluster
-from coord.workers import Cron, Job, Schedule, roles
+from coord.workers import Cron, Job, Pipeline, Schedule, Stage, roles
 from coord.workers.errors import NotEnded
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.chore import PipelineChore
+from coord.workers.pipelines.spec import JobTemplate
+from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules import requested_runs
+from coord.workers.schedules.firing import read_schedule
+from coord.workers.schedules.manual_runs import site_of
 from coord.workers.schedules.requested_runs import RunRequest, RunRequestChore
 from coord.workers.schedules.store import ScheduleStore
 
@@ -101,6 +106,35 @@ def test_a_request_counts_only_from_an_editor_of_the_schedule(endpoints: str) ->
             await store.run("push-c")  # requests are answered in order
             assert await store.firings("push-b") == ()
             assert not (await store.client.get(key)).kvs
+
+    asyncio.run(work())
+
+
+def test_the_role_continues_a_failed_pipeline_but_no_other(endpoints: str) -> None:
+    async def work() -> None:
+        async with acting(endpoints, "operator") as operator:
+            pipelines, failed = PipelineStore(operator.client), {}  # type: ignore[arg-type]
+            night = Pipeline("night", (Stage("send", (JobTemplate("push"),)),))
+            for name in ("push-e", "wages"):
+                await operator.set(Schedule.of_pipeline(name, night, Cron("0 9 1 1 *")))
+                failed[name] = await operator.run(name, due="2020-01-01")
+                await pipelines.cancel(failed[name])
+            chore = PipelineChore(WallTimer())
+            term = await new_term(operator.client, KeyLayout())  # type: ignore[arg-type]
+            stepping = asyncio.create_task(chore.run(term))
+            for each in failed.values():
+                await pipelines.wait(each, timeout=30)
+            stepping.cancel()
+            await asyncio.wait((stepping,))
+        async with steward(endpoints), acting(endpoints, "mia") as store:
+            known = await read_schedule(store.client, store.places, "push-e")
+            assert known is not None
+            (fired,) = await store.firings("push-e")
+            other = msgspec.structs.replace(fired.firing, continues=failed["wages"])
+            site = site_of(store._desk)
+            assert await requested_runs.request_run(site, known, other, overlap=True) is None
+            assert await store.run("push-e", due="2020-01-01") == failed["push-e"]
+            assert [it.job_id for it in await store.firings("push-e")] == [failed["push-e"]] * 2
 
     asyncio.run(work())
 
