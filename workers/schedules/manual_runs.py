@@ -36,12 +36,14 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.encoded import is_encoded
-from coord.workers.jobs.intervals import Fired, Interval
+from coord.workers.jobs.intervals import Fired, Interval, last_runs
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.pipelines.retries import prepare_retry
+from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, stage_names
 from coord.workers.schedules.edits import EditContext, Version, read_history
 from coord.workers.schedules.firing import (
@@ -224,7 +226,7 @@ async def _repair_running(
         PipelineStore(site.client, site.places, site.timer),
         known.schedule.pipeline,
     )
-    if not (await pipelines.status(str(last.id))).causes:
+    if not await _fails(site, str(last.id)):
         return False
     await pipelines.retry(str(last.id), removed=rerun.removed, definition=definition)
     return True
@@ -413,13 +415,17 @@ async def start_backfill(
 ) -> list[int]:
     """Store a backfill for the steward, and return its due times."""
     key, user = desk.places.backfill(name), await user_of(desk.client)
+    warn = warn or partial(log.warning, "schedule %s: %s", name)
     for _ in range(TRIES_MAX):
         known = await known_schedule(desk, name, request.revision)
         if known.backfill is not None:
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
         times = await select_dues(desk, known, request)
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
+        left_out = await _failing_runs(desk, known.schedule, request)
         if not times:
+            for text in left_out:
+                warn(text)
             return []
         if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
             raise _invalid(
@@ -437,10 +443,38 @@ async def start_backfill(
         if (await desk.client.txn(guards, [ops.put(key, encode_backfill(new))])).succeeded:
             is_any_new = not all(each and (each.continues or each.stage) for each in times.values())
             if request.failed and is_any_new and known.schedule.pipeline is not None:
-                warn = warn or partial(log.warning, "schedule %s: %s", name)
                 warn(starting_anew(again=request.again))
+            for text in left_out:
+                warn(text)
             return list(times)
     raise Contended
+
+
+async def _failing_runs(
+    desk: EditContext, schedule: Schedule, request: BackfillRequest
+) -> list[str]:
+    """Return a warning for each run that `failed` leaves out only because it has not ended."""
+    if not request.failed or schedule.pipeline is None:
+        return []
+    site, found = site_of(desk), []
+    last = last_runs(await read_firings(desk.client, desk.places, schedule.name))
+    own = [it for due, it in last.items() if request.after_unix_ms < due <= request.until_unix_ms]
+    for each in await read_runs(site, schedule, own):
+        if not each.has_ended and not isinstance(each.id, JobId) and await _fails(site, each.id):
+            found.append(
+                f"the run of {iso(each.due_unix_ms, each.zone)} has failed in part, and is left "
+                f"out because it has not ended; `coord pipeline retry {each.id}` repairs it"
+            )
+    return found
+
+
+async def _fails(site: Site, pipeline: str) -> bool:
+    """Tell whether a pipeline has a failed stage, or a failed job that will fail its stage."""
+    with suppress(Refused):  # there is nothing to retry, or it was deleted
+        if not (await PipelineStore(site.client, site.places, site.timer).status(pipeline)).causes:
+            await prepare_retry(site, pipeline, RetryRequest(), None)
+        return True
+    return False
 
 
 def starting_anew(*, again: bool) -> str:

@@ -310,3 +310,26 @@ def test_only_another_schedule_that_is_missing_gets_a_warning(kit, caplog) -> No
     schedule("balance", "0 3 * * *", gate=AllOf((RunDone("balance"), RunDone("lod"))))
     assert "no schedule 'lod'" in caplog.text
     assert "no schedule 'balance'" not in caplog.text
+
+
+@pytest.mark.parametrize("queue", ["default", "shut"])
+def test_a_backfill_names_a_run_that_goes_on_beside_its_failed_job(kit, queue) -> None:
+    night = PipelineBuilder("night")
+    night.calls("load", [work.call("load"), work.options(queue=queue).call("other")])
+    night.stage(work, "pay", gate=Signal("go"))("pay")
+    app.schedule("night", "0 3 * * *", night.build(), overlap="allow")
+    app.jobs.pause("shut")
+    broken.add("load 01 03")
+    kit.advance(days=2)
+    failed, healthy = app.schedules.runs("night")
+    warnings: list[str] = []
+    assert not app.schedules.start_backfill(
+        "night", "2026-01-01", failed=True, warn=warnings.append
+    )
+    (warning,) = warnings
+    assert f"`coord pipeline retry {failed.id}`" in warning
+    assert healthy.id not in warning
+    broken.clear()
+    assert app.schedules.run("night", due="2026-01-01") == failed.id
+    kit.run()
+    assert of("load") == ["02 03", "01 03"]
