@@ -1,0 +1,40 @@
+"""What repairs and waits store at format level 2 is read and written as it was."""
+
+import json
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.workers.gates.gate import GateState
+from coord.workers.gates.windows import Mark, Opening
+from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.job import JobOutcome
+from coord.workers.jobs.states import State
+from coord.workers.jobs.unknown_fields import decode_as
+from coord.workers.pipelines.run import OptionChange, Run, StageRun, StageState
+from coord.workers.pipelines.spec import JobTemplate
+
+GOLDEN = Path(__file__).parents[2] / "golden" / "repairs-level-2.json"
+REPAIRED = StageRun(
+    StageState.FAILED,
+    passes=(7, 9),
+    changes=(OptionChange(JobTemplate("f"), JobTemplate("f", queue="large"), is_declared=True),),
+    given_up=("job default:500000000000001ae0003 was given up by ann: gone",),
+    is_announced=True,
+)
+VALUES = (
+    Run("night", {"load": REPAIRED}, 5, declared={"f": '{"attempts_max":9}'}, is_partial=True),
+    JobOutcome(State.DONE, "f", ended_unix_ms=5, moved_to="large:500000000000001ae0004"),
+    GateState(False, 5, first=("rows:500000000000001ae0003",), is_prepared=True),
+    Mark(9, {"uploads": 40}, 2, Mark(4, {"uploads": 37}, 1)),
+    Opening(5, True, {"uploads": 3}, (4, 9)),
+    Interval(5, Cause.RUN, continues="00000000000000360001", without_steps=True, stage="load"),
+)
+
+
+@pytest.mark.parametrize("value", VALUES, ids=lambda value: type(value).__name__)
+def test_stored_values_are_read_and_written_as_they_were(value) -> None:
+    stored = json.loads(GOLDEN.read_text())[type(value).__name__]
+    assert decode_as(json.dumps(stored).encode(), type(value)) == value
+    assert json.loads(msgspec.json.encode(value)) == stored
