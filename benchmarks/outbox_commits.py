@@ -79,7 +79,7 @@ def writers(port: int, rows: int) -> dict[str, Callable[[], object]]:
         plain.execute("ANALYZE coord_outbox")  # nearly empty, as a relay keeps it
         for order in range(rows):
             outbox.add(plain, ship.options(unique=Unique(key="{order}")).call(order))
-        return plain.commit
+        return lambda: plain.commit()
 
     if rows:
         return {"psycopg": many_with_psycopg, "Django": many_with_django}

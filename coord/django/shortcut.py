@@ -101,7 +101,7 @@ def _is_serializable(using: str) -> bool:
     """Whether even a read outside of `atomic` can make the transactions of others fail."""
     connection, level = connections[using], "current_setting('default_transaction_isolation')"
     is_postgres = connection.vendor == "postgresql"
-    return is_postgres and execute(connection, f"SELECT {level}")[0][0] == "serializable"
+    return bool(is_postgres and execute(connection, f"SELECT {level}")[0][0] == "serializable")
 
 
 class _Breaker:

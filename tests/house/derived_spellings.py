@@ -5,7 +5,7 @@ import inspect
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from coord.aliases import alias_of, unit_of
 from coord.workers.jobs.job import Job
@@ -71,7 +71,7 @@ def _schedule_settings() -> str:
     return typed_dict(SETTING_TYPES_PATH, purpose, "ScheduleSettings", about, lines)
 
 
-def _with_aliases(struct: type[Job | JobTemplate | Schedule]) -> tuple[Path, str]:
+def _with_aliases(struct: Any) -> tuple[Path, str]:
     """Return the module of a struct, with a line for each alias of its fields."""
     path, source = Path(inspect.getfile(struct)).resolve(), inspect.getsource(struct)
     lines = [

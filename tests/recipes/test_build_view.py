@@ -315,6 +315,6 @@ async def test_a_view_that_cannot_load_the_newest_version_starts_with_the_previo
 
 @in_loop
 async def test_the_error_of_a_computation_says_that_it_is_one(tmp_path) -> None:
-    async with Site(tmp_path).build.follow(lambda _: 1 / 0) as view:
+    async with Site(tmp_path).build.follow(lambda _: str(1 / 0)) as view:
         await view.until(lambda: "ZeroDivisionError" in str(view.error))
         assert str(view.error).startswith("computing a new version has failed")

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import sys
+from typing import Any
 from unittest import mock
 
 import click
@@ -124,7 +125,7 @@ def test_the_helper_of_a_worker_does_not_repeat_which_store_it_uses(monkeypatch,
 
 @pytest.mark.parametrize("line", ["schedule set", "job submit", "job list", "gate set", "console"])
 def test_the_help_of_a_command_with_many_options_leads_with_the_common_ones(line):
-    command = main
+    command: Any = main
     for word in line.split():
         command = command.get_command(click.Context(command), word)
     assert set(command.common) <= {each.name for each in command.params}
