@@ -12,7 +12,8 @@ class StoredMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
         expires_unix_ms: not delivered after this time; 0 if it does not expire.
         large_body: a reference to the body if it is large, see `large_values.py`; `body` is then
             empty.
-        sent_unix_ms: by the sender's clock, for revocations; 0 before coord 0.6.0.
+        sent_unix_ms: by the sender's clock, for revocations; 0 before coord 0.6.0. A successor has
+            that of the message before it, see `successors.py`.
     """
 
     head: str

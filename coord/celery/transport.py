@@ -18,6 +18,7 @@ from coord.celery.keys import Keys
 from coord.celery.passwords import hide_passwords
 from coord.celery.patience import outage_s
 from coord.celery.pipeline import send_groups_at_once
+from coord.celery.successors import note_successors
 from coord.celery.unsupported import EXCHANGE_TYPES, check_options
 from coord.celery.worker_features import DRIVER, enable_worker_features
 from coord.errors import CoordError, MaybeDone, NotDone
@@ -73,6 +74,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     def __init__(self, client: Any, **kwargs: Any) -> None:
         super().__init__(client, **kwargs)
         enable_worker_features()
+        note_successors()
         send_groups_at_once()
         hide_passwords()  # again, for the parts of Celery that were loaded meanwhile
         # Each connection uses all members. Kombu would try their URLs in turns, and fail to parse

@@ -1,5 +1,6 @@
 """A revoked task stays revoked, whichever workers come and go."""
 
+import time
 from pathlib import Path
 
 import msgspec
@@ -8,7 +9,7 @@ import pytest
 import coord
 from coord.celery import revocations
 from coord.celery.address import address_of
-from coord.celery.keys import Keys
+from coord.celery.keys import Keys, quoted
 from coord.celery.stored_message import StoredMessage, decode_message, encode_message
 from coord.testing.local_cluster import wait_for
 
@@ -73,6 +74,30 @@ def test_an_id_can_be_used_again_later(shop, discarded, monkeypatch):
     monkeypatch.setattr(revocations, "COVERS_MS", -1)
     shop.price.apply_async((1, 1), task_id="nightly")
     assert not discarded()
+
+
+def test_the_later_tasks_of_a_canvas_count_as_sent_with_its_first(
+    shop, start, client, space_url, tmp_path
+):
+    from celery import chord
+
+    def step(name):
+        return shop.count_stock.si(name).set(task_id=name)
+
+    (step("a") | step("b") | step("of a chain")).delay()
+    (step("c") | chord([step("d"), step("e")], step("body"))).delay()
+    step("f").apply_async(link=step("callback"))
+    # Just so long ago that it still covers what has been sent, but nothing that a worker sends.
+    revoked_unix_ms = int(time.time() * 1000) - revocations.COVERS_MS
+    names = ["of a chain", "body", "callback"]
+    for name in names:
+        key = Keys(address_of(space_url).prefix).revoked + b"task/" + quoted(name)
+        client.put(key, str(revoked_unix_ms))
+    start("worker", "-P", "prefork", "-c", "1", "--without-mingle", "-l", "INFO", until="ready.")
+    results = [shop.app.AsyncResult(name) for name in names]
+    wait_for(lambda: all(each.ready() for each in results), PATIENCE_S, str)
+    assert [each.state for each in results] == ["REVOKED"] * 3
+    assert sorted((tmp_path / "notes").read_text().split()[1::2]) == list("abcdef")
 
 
 def test_a_revocation_for_some_workers_is_not_stored(shop, discarded):
