@@ -79,7 +79,7 @@ def test_a_commit_searches_nothing_and_an_old_table_is_migrated_beside_a_writer(
     assert searches(shop, 20) == (20, 1)
     with caplog.at_level(logging.WARNING):
         Relay(shop.outbox, shop.url).run_once()
-    assert "coord outbox create" in caplog.text
+    assert "As the table's owner, run `coord outbox create`" in caplog.text
     with psycopg.connect(shop.url) as writer:
         shop.outbox.add(writer, keyed(shop, "during the migration"))
         Relay(shop.outbox, shop.url, timeout=5).create_table()
