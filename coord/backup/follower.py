@@ -99,8 +99,11 @@ class Follower:
         # A long pass has very many objects to merge, and listing them would hold up saving.
         is_stale = abs(head.unix_ms - self._listed_ms) >= _LIST_MS and not self._is_tidying
         listing = None
-        if position is None or position.end.cluster != head.cluster or is_stale:
+        is_unknown = position is None or position.end.cluster != head.cluster
+        if is_unknown or is_stale:
             position, listing = self._resume(head)
+            if position is not None and is_unknown:
+                self._report("backup continues", {"from": time_text(position.end.unix_ms)})
         if position is not None:
             try:
                 self._catch_up(position, head.applied_index)
@@ -169,7 +172,6 @@ class Follower:
         if damage:
             self._report("backup is damaged", {"reason": damage})
         position.is_sound = not (damage or wishes.accepts_loss)
-        self._report("backup continues", {"from": time_text(span.end.unix_ms)})
         return position, listing
 
     def _check_owner(self, listing: Listing, head: LogReply) -> None:

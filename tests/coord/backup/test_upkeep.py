@@ -208,3 +208,16 @@ def test_the_logs_of_an_earlier_release_are_merged(tmp_path):
     archive.write(*merged(dict(archive.read_ahead(logs))))
     archive.delete(logs)
     assert (len(logs), points(archive, until_ms), faults(archive)) == (2, before, [])
+
+
+def test_only_a_start_or_a_failure_is_followed_by_a_line_that_it_continues(cluster, archive):
+    following, cluster.events = cluster.follower(archive), []
+    for _ in range(2):
+        cluster.unix_ms += HOUR_MS
+        following.step()
+    assert cluster.events.count("backup continues") == 1
+    cluster.put(b"key")
+    with patch.object(archive, "write", side_effect=Unavailable("")), pytest.raises(Unavailable):
+        following.step()
+    following.step()
+    assert cluster.events.count("backup continues") == 2
