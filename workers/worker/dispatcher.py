@@ -24,7 +24,7 @@ from coord.workers.worker.held_job import (
     Verdict,
     before_start,
 )
-from coord.workers.worker.isolation import DEFER_MS, Suspects
+from coord.workers.worker.isolation import DEFER_MS, Separation, Suspects, is_repeated_suspect
 from coord.workers.worker.job_requests import LogFeeds
 from coord.workers.worker.pipeline_stops import PipelineStops
 
@@ -59,6 +59,8 @@ class Dispatcher:
         self.backlog: deque[HeldJob] = deque()
         """Oldest first. The jobs of batch functions wait in the gatherer instead."""
         self.suspects = Suspects()
+        self._separation = Separation()
+        self._lines = (self.backlog, self.suspects.waiting, self._separation.waiting)
         self._at_stake: set[HeldJob] = set()
         """The last attempts whose starts are recorded and whose verdicts are not."""
         self._records = records
@@ -82,6 +84,9 @@ class Dispatcher:
             if attempts.crashes(held.job) and not self.suspects.admit(held, self._pool.slots):
                 held.held_s = now_s
                 self.suspects.waiting.append(held)
+            elif not self._separation.admit(held, now_s):
+                held.held_s = now_s
+                self._separation.waiting.append(held)
             elif held.job.name in batches:
                 self._gatherer.add(held)
             else:
@@ -90,9 +95,15 @@ class Dispatcher:
         if jobs:
             self.sweep_later()
 
+    def add_running(self, held: HeldJob) -> None:
+        """Note a job that an earlier session has started."""
+        if attempts.crashes(held.job):
+            self.suspects.admit(held, self._pool.slots)
+        self._separation.admit(held, asyncio.get_running_loop().time())
+
     def remove(self, held: HeldJob) -> bool:
         """Take a job out; return False if it was not waiting."""
-        for line in (self.backlog, self.suspects.waiting):
+        for line in self._lines:
             if held in line:
                 line.remove(held)
                 return True
@@ -100,7 +111,7 @@ class Dispatcher:
 
     def return_backlog(self) -> None:
         """Return all jobs of the backlog to their queues."""
-        for line in (self.backlog, self.suspects.waiting):
+        for line in self._lines:
             while line:
                 self._settle(line.popleft(), PutBack())
 
@@ -119,8 +130,9 @@ class Dispatcher:
             )
         self.dispatch()
 
-    def forget(self, jobs: Iterable[HeldJob]) -> None:
+    def forget(self, jobs: Sequence[HeldJob]) -> None:
         """Note that the verdicts on jobs are stored, which others may have waited for."""
+        self._separation.forget(jobs)
         if self._at_stake or self.suspects.admitted:
             for held in jobs:
                 self._at_stake.discard(held)
@@ -239,6 +251,7 @@ class Dispatcher:
         self._pool.take_back()
         self._pool.watch_loops()
         self._pool.watch_memory()
+        self._review_separated()
         self.dispatch()
         self._return(self._waiting_too_long())
         long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S
@@ -247,11 +260,28 @@ class Dispatcher:
         ):
             self.put_back(held)
         while self.suspects.waiting and self.suspects.waiting[0].held_s < long_ago_s:
-            # Back in its queue, it would be the first job that this worker claims again.
-            due_unix_ms = self._timer.now_unix_ms() + DEFER_MS + self._pool.slots
-            self._settle(self.suspects.waiting.popleft(), Defer(due_unix_ms))
-        if self.backlog or self._gatherer.calls or self.suspects.waiting or self._pool.running:
+            self._defer(self.suspects.waiting.popleft())
+        if any(self._lines) or self._gatherer.calls or self._pool.running:
             self.sweep_later()
+
+    def _review_separated(self) -> None:
+        """Admit those whose way is clear. A suspect stays; a single attempt tries other workers."""
+        line, now_s = self._separation.waiting, asyncio.get_running_loop().time()
+        admitted, overdue = [], []
+        for held in [line.popleft() for _ in range(len(line))]:
+            if self._separation.admit(held, now_s):
+                admitted.append(held)
+            elif is_repeated_suspect(held) or now_s - held.held_s < BACKLOG_WAIT_S:
+                line.append(held)
+            else:
+                overdue.append(held)
+        self.add(admitted)
+        for held in overdue:
+            self._defer(held)
+
+    def _defer(self, held: HeldJob) -> None:
+        # Back in its queue, it would be the first job that this worker claims again.
+        self._settle(held, Defer(self._timer.now_unix_ms() + DEFER_MS + self._pool.slots))
 
     def _waiting_too_long(self) -> list[HeldJob]:
         long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S

@@ -3,12 +3,13 @@
 A job whose run has ended with its worker, or with a process that it shared, is a suspect until a
 run ends in another way. Suspects run like other jobs, except in their last attempt: then a worker
 holds few suspects, and fewer after each further crash. A crash uses up a last attempt only if its
-job ran apart, as the only suspect.
+job ran apart, as the only suspect. A job with a single attempt cannot be spared, so it is kept from
+the suspects that have crashed twice.
 """
 
 import math
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from coord.errors import Misuse
 from coord.workers.child_protocol import Failed
@@ -19,6 +20,8 @@ from coord.workers.worker.held_job import HeldJob, PutBack
 ALONE_EVERY = 5
 NARROWING = 8  # each crash of a last attempt divides the number of suspects in a worker by this
 DEFER_MS = 1_000  # and a millisecond for each slot, because so many may wait
+REPEATED_CRASHES = 2  # one is usually the fault of the machine, and must delay nobody
+SEPARATION_S = 30.0
 
 
 def runs_alone(held: HeldJob) -> bool:
@@ -78,6 +81,53 @@ class Suspects:
     def is_apart(self, held: HeldJob) -> bool:
         """Tell whether a job is the only suspect for as long as it runs."""
         return self.admitted.get(held) == 1
+
+
+class Separation:
+    """Keeps the single attempts of one worker from starting beside repeated suspects.
+
+    Such a suspect waits in the worker for the running ones, or steady work would starve it. It
+    keeps new ones out while it waits and while it runs, each for at most SEPARATION_S.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: deque[HeldJob] = deque()
+        """Those of both kinds that may not start yet. Each takes a slot."""
+        self._singles: set[HeldJob] = set()
+        self._suspects: set[HeldJob] = set()
+        """Those of each kind that may run."""
+        self._until_s: dict[HeldJob, float] = {}
+        """Until when each suspect keeps single attempts out; the latest time is last."""
+
+    def admit(self, held: HeldJob, now_s: float) -> bool:
+        """Let a job run unless one of the other kind is in its way; return whether it may."""
+        if held in self._singles or held in self._suspects:
+            return True
+        if is_repeated_suspect(held):
+            until_s = self._until_s.setdefault(held, now_s + SEPARATION_S)
+            if self._singles and now_s < until_s:
+                return False
+            del self._until_s[held]
+            self._until_s[held] = now_s + SEPARATION_S
+            self._suspects.add(held)
+        elif held.job.attempts_max == 1:
+            if now_s < next(reversed(self._until_s.values()), now_s):
+                return False
+            self._singles.add(held)
+        return True
+
+    def forget(self, jobs: Iterable[HeldJob]) -> None:
+        """Note that the verdicts on jobs are stored."""
+        if self._singles or self._until_s:
+            for held in jobs:
+                self._singles.discard(held)
+                self._suspects.discard(held)
+                self._until_s.pop(held, None)
+
+
+def is_repeated_suspect(held: HeldJob) -> bool:
+    """Tell whether so many runs of a job have crashed in a row that the next one may as well."""
+    return attempts.crashes(held.job) >= REPEATED_CRASHES
 
 
 def _most_suspects(held: HeldJob, slots: int) -> float:

@@ -304,8 +304,7 @@ class WorkerSession:
         """Tell the parts of this session of a job that is running."""
         self._takes_queue_slot(held)
         self._records.add_running(held)
-        if attempts.crashes(held.job):
-            self._dispatcher.suspects.admit(held, self._pool.slots)
+        self._dispatcher.add_running(held)
         if held.job.metered:
             self._starts.add(held)
         if held.job.is_staged:  # its pipeline may have stopped unheard

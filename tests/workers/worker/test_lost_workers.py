@@ -26,7 +26,7 @@ from coord.workers.jobs.job import Attempt, decode_job
 from coord.workers.jobs.transitions import announce_left, leave, revoke
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker import claim_records
+from coord.workers.worker import claim_records, isolation
 from coord.workers.worker.child_pool import RunTimes
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.isolation import Suspects
@@ -257,6 +257,42 @@ async def test_a_suspect_that_has_to_wait_is_not_held_and_keeps_its_attempt(
         assert await shop.started() == [("last", 2, None)]
         shop.go.set()
         assert (await shop.store.wait(other)).attempt == 2
+
+
+@in_loop
+async def test_only_a_single_attempt_waits_and_only_for_a_job_that_has_crashed_twice(
+    cluster: LocalCluster,
+) -> None:
+    shop = Shop(cluster)
+    await shop.enqueue("once", crashes=1, tries=1)
+    await shop.enqueue("first", attempts_max=1)
+    later = shop.store.places.queue("default").later
+    async with shop.store.client.watch(later, prefix=True) as watch, shop.doomed(5):
+        assert await shop.started() == [("once", 2, None), ("first", 1, None)]
+        await shop.enqueue("twice", crashes=2, tries=2)
+        single = await shop.enqueue("second", attempts_max=1)
+        await shop.enqueue("healthy")
+        await anext(watch)
+        assert await shop.started() == [("healthy", 1, None)]
+        shop.go.set()
+        assert (await shop.store.wait(single)).attempt == 1
+        assert await shop.started() == [("twice", 3, None), ("second", 1, None)]
+
+
+@in_loop
+async def test_a_suspect_and_single_attempts_do_not_wait_for_each_other_for_long(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(isolation, "SEPARATION_S", 0.05)
+    shop = Shop(cluster)
+    async with shop.doomed(3):
+        for name, options in (
+            ("long", {"attempts_max": 1}),
+            ("twice", {"crashes": 2, "tries": 2}),
+            ("next", {"attempts_max": 1}),
+        ):
+            await shop.enqueue(name, **options)
+            assert (await shop.starts.get())[0] == name
 
 
 @pytest.mark.parametrize(

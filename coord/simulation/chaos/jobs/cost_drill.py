@@ -25,6 +25,7 @@ from coord.simulation.jobs.costs.meter import SAMPLE_S, Cost, Meter
 from coord.simulation.jobs.costs.scenarios import (
     CUT_S,
     NAMES,
+    SCENARIOS,
     SICK,
     SLOTS,
     TTL_S,
@@ -98,6 +99,8 @@ class _Drill:
 
 def play(scenario: Scenario) -> Cost:
     """Return the cost of a scenario on a cluster of its own."""
+    if scenario.has_poison:  # how many neighbours it hits depends on the timing of the machine
+        raise click.UsageError(f"{scenario.name} is only simulated")
     with (
         tempfile.TemporaryDirectory(prefix="coord-drill-") as name,
         started_fleet(Path(name), NODE) as nodes,
@@ -114,7 +117,7 @@ def play(scenario: Scenario) -> Cost:
 @NAMES
 def main(names: Sequence[str]) -> None:
     """Play the named scenarios, or all. The exit code is 1 if one costs too much."""
-    report(names, play, SLACK_S)
+    report(names or [each.name for each in SCENARIOS if not each.has_poison], play, SLACK_S)
 
 
 if __name__ == "__main__":

@@ -21,7 +21,15 @@ from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.links import LinkedClient, TimedCluster
 from coord.simulation.jobs.costs.meter import BEAT, BEAT_S, BEGIN, END, FAIL, SAMPLE_S, Cost, Meter
-from coord.simulation.jobs.costs.scenarios import CUT_S, SICK, SLOTS, TTL_S, Blow, Scenario
+from coord.simulation.jobs.costs.scenarios import (
+    CUT_S,
+    POISON_S,
+    SICK,
+    SLOTS,
+    TTL_S,
+    Blow,
+    Scenario,
+)
 from coord.simulation.jobs.job_rules import JobRules
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS, LoopTimer
 from coord.simulation.jobs.workers import FixedPaceWorker
@@ -90,7 +98,7 @@ class _Machine:
         self.is_sick = run.scenario.has_sick_worker and name == SICK
 
         @app.job
-        async def render(ctx: Context) -> None:
+        async def render(ctx: Context, is_poison: bool = False) -> None:
             def note(what: str) -> None:
                 run.meter.note(what, str(ctx.id), name, schedule.now_ms / 1000)
 
@@ -98,6 +106,8 @@ class _Machine:
             if self.is_sick:
                 note(FAIL)
                 raise OSError("the disk is full")
+            if is_poison:
+                schedule.at(schedule.now_ms + 1000 * POISON_S, partial(run.strike, Blow.KILL, self))
             for _ in range(round(run.scenario.job_s / BEAT_S)):
                 await asyncio.sleep(BEAT_S)
                 note(BEAT)
@@ -126,7 +136,7 @@ class _Run:
         schedule, jobs = self.schedule, self.rules.jobs
         schedule.at(1000 * START_S, self._enqueue)
         for at_s, blow in self.scenario.faults:
-            schedule.at(1000 * (START_S + at_s), partial(self._strike, blow))
+            schedule.at(1000 * (START_S + at_s), partial(self.strike, blow))
         while not jobs or any(entry.state not in ENDED for entry in jobs.values()):
             until_ms = schedule.now_ms + 1000 * SAMPLE_S
             if until_ms > 1000 * PATIENCE_S:
@@ -146,21 +156,23 @@ class _Run:
         return self.machines[-1]
 
     def _enqueue(self) -> None:
-        job = Job("render", attempts_max=self.scenario.attempts_max)
-        move = transitions.enqueue(self.places, "default", PRIORITY_DEFAULT, job, START_UNIX_MS)
-        for _ in range(self.scenario.jobs):
+        jobs = [Job("render", {"is_poison": True})] * self.scenario.has_poison
+        jobs += [Job("render", attempts_max=self.scenario.attempts_max)] * self.scenario.jobs
+        for job in jobs:
+            move = transitions.enqueue(self.places, "default", PRIORITY_DEFAULT, job, START_UNIX_MS)
             self.cluster.write(move.nested())
 
-    def _strike(self, blow: Blow) -> None:
-        oldest = self._serving[0]
+    def strike(self, blow: Blow, machine: _Machine | None = None) -> None:
+        """Let a fault hit a worker; by default, the oldest."""
+        hit = machine or self._serving[0]
         if blow is Blow.CUT:
-            oldest.client.stalled_until_ms = self.schedule.now_ms + 1000 * CUT_S
+            hit.client.stalled_until_ms = self.schedule.now_ms + 1000 * CUT_S
             return
-        self._serving = [*self._serving[1:], self._start()]
+        self._serving = [*(each for each in self._serving if each is not hit), self._start()]
         if blow is Blow.KILL:
-            oldest.process.kill()
+            hit.process.kill()
         else:
-            oldest.process.call_soon(oldest.worker.shutdown.request, Urgency.STOP)
+            hit.process.call_soon(hit.worker.shutdown.request, Urgency.STOP)
 
 
 def simulate(scenario: Scenario, seed: int = 1) -> Cost:

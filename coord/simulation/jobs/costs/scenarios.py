@@ -11,6 +11,7 @@ from coord.simulation.jobs.costs.meter import Cost
 SLOTS = 4
 TTL_S = 5.0
 CUT_S = TTL_S + 2
+POISON_S = 1.0
 SICK = "w1"  # workers are numbered from 1, and each successor has the next number
 
 
@@ -30,6 +31,9 @@ class Scenario:
         idle_s_max: the idle seconds that it may cost, which include the usual round trips.
         discarded_s_max: likewise the discarded ones; a kill or a stop ends what was running.
         has_sick_worker: whether every job fails at once on the worker SICK.
+        has_poison: whether a job with the usual attempts comes first, and kills its worker after
+            POISON_S; another worker then starts.
+        dead_max: the jobs that may end dead, including that one.
     """
 
     name: str
@@ -41,6 +45,8 @@ class Scenario:
     discarded_s_max: float
     attempts_max: int = 5
     has_sick_worker: bool = False
+    has_poison: bool = False
+    dead_max: int = 0
 
     def breaches(self, cost: Cost, slack_s: float) -> list[str]:
         """Return what has cost too much, beyond some seconds for a slow machine."""
@@ -49,7 +55,7 @@ class Scenario:
             f"{cost.discarded_s:.1f} discarded seconds": (
                 cost.discarded_s > self.discarded_s_max + slack_s
             ),
-            f"{cost.dead} dead jobs": cost.dead > 0,
+            f"{cost.dead} dead jobs": cost.dead > self.dead_max,
         }
         return [f"{self.name}: {what}" for what, is_breached in checks.items() if is_breached]
 
@@ -61,6 +67,7 @@ SCENARIOS = (
     Scenario("cut off at the end", 1, 4, 20, ((17, Blow.CUT),), 2, 0, attempts_max=1),
     Scenario("sick worker", 3, 120, 2, (), 8, 0, has_sick_worker=True),
     Scenario("deployment", 2, 16, 12, ((3, Blow.DEPLOY), (13, Blow.DEPLOY)), 4, 58),
+    Scenario("poison", 2, 120, 2, (), 16, 9, attempts_max=1, has_poison=True, dead_max=7),
 )
 
 

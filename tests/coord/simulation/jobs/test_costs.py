@@ -18,6 +18,7 @@ def test_a_fault_costs_no_more_than_it_may(scenario: Scenario) -> None:
     ("name", "module", "attribute", "value", "breach"),
     [
         ("kill", isolation, "_most_suspects", lambda held, slots: 1, "idle"),
+        ("poison", isolation, "REPEATED_CRASHES", 99, "dead"),
         ("cut off at the end", reclaim, "_batches", lambda jobs: (), "discarded"),
         ("sick worker", circuit_breaker, "FAILURES", 1_000, "dead"),
     ],
