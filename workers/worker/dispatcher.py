@@ -12,6 +12,7 @@ from itertools import islice, takewhile
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs import attempts
 from coord.workers.jobs.functions import RELEASED
+from coord.workers.jobs.job import JobId
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.claim_records import ClaimRecords
 from coord.workers.worker.gatherer import Gatherer
@@ -59,6 +60,8 @@ class Dispatcher:
         self.backlog: deque[HeldJob] = deque()
         """Oldest first. The jobs of batch functions wait in the gatherer instead."""
         self.suspects = Suspects()
+        self.last_deferred: tuple[JobId, int] | None = None
+        """The job that last had to wait for its turn to run apart, and until when."""
         self._separation = Separation()
         self._lines = (self.backlog, self.suspects.waiting, self._separation.waiting)
         self._at_stake: set[HeldJob] = set()
@@ -281,7 +284,9 @@ class Dispatcher:
 
     def _defer(self, held: HeldJob) -> None:
         # Back in its queue, it would be the first job that this worker claims again.
-        self._settle(held, Defer(self._timer.now_unix_ms() + DEFER_MS + self._pool.slots))
+        due_unix_ms = self._timer.now_unix_ms() + DEFER_MS + self._pool.slots
+        self.last_deferred = held.id, due_unix_ms
+        self._settle(held, Defer(due_unix_ms))
 
     def _waiting_too_long(self) -> list[HeldJob]:
         long_ago_s = asyncio.get_running_loop().time() - BACKLOG_WAIT_S

@@ -47,6 +47,7 @@ from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.losses import trusts_records, without_tombstone
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import DueKind, due_put
 from coord.workers.limits.handover import Handover
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.statistics.writer import StatisticsWriter
@@ -369,6 +370,13 @@ class WorkerSession:
         yield registration.fail_when_deleted()
         if self._statistics is not None:
             yield self._statistics.run(self._places)
+
+    @property
+    def deferred_key(self) -> bytes:
+        """See `Worker.deferred_key`."""
+        if (last := self._dispatcher.last_deferred) is None:
+            return b""
+        return due_put(self._places, last[1], last[0], DueKind.RUN).key
 
     def publish_stacks(self) -> None:
         """Collect the stacks of the children, and put them where the program that asked looks."""

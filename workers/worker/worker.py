@@ -127,6 +127,11 @@ class Worker:
         session = self._session
         return 0 if session is None else sum(job.started_unix_ms > 0 for job in session.held)
 
+    @property
+    def deferred_key(self) -> bytes:
+        """A key that exists while jobs are `later` only because they could not run apart here."""
+        return b"" if self._session is None else self._session.deferred_key
+
     def entry(self) -> WorkerEntry:
         """Return the current registry entry of this worker."""
         settings, tally, urgency = self._settings, self.tally, self.shutdown.urgency

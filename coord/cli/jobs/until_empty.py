@@ -1,6 +1,6 @@
 """`coord worker start --until-empty`: end a worker that has nothing left to do."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import structlog
 
@@ -23,22 +23,29 @@ async def end_when_empty(
     shutdown: Shutdown,
     relays: Sequence[RelayProcess] = (),
     excluded: Sequence[str] = (),
+    deferred: Callable[[], bytes] = bytes,
 ) -> None:
     """Let a worker drain as soon as no job of some queues is ready, running or behind a limit.
+
+    It also waits for the key that `deferred` returns, if any; see `Worker.deferred_key`.
 
     Raises:
         ClickException: one of the relays, whose outboxes must be empty too, has failed.
     """
     try:
-        await _until_empty(client, places, queues, excluded)
+        await _until_empty(client, places, queues, excluded, deferred)
         while sum([await each.run_once() for each in relays]):
-            await _until_empty(client, places, queues, excluded)
+            await _until_empty(client, places, queues, excluded, deferred)
     finally:
         shutdown.request(Urgency.DRAIN)
 
 
 async def _until_empty(
-    client: aio.Client, places: KeyLayout, queues: Sequence[str], excluded: Sequence[str]
+    client: aio.Client,
+    places: KeyLayout,
+    queues: Sequence[str],
+    excluded: Sequence[str],
+    deferred: Callable[[], bytes],
 ) -> None:
     named = [queue for queue in queues if not is_pattern(queue)]
     patterns = [queue for queue in queues if is_pattern(queue)]
@@ -46,6 +53,8 @@ async def _until_empty(
     while True:
         keys = (places.queue(each).prefix + part for each in named + matches for part in UNDER_WAY)
         reads = [ops.get(key, prefix=True, limit=1, keys_only=True) for key in keys]
+        if due_key := deferred():
+            reads.append(ops.get(due_key, keys_only=True))
         try:
             reply = await client.txn(success=reads)
             waiting = [
@@ -55,7 +64,7 @@ async def _until_empty(
                 # At one revision, because a job can enqueue into a queue that was searched already.
                 found = await queues_with_jobs(client, places, patterns, reply.revision)
                 served = [queue for queue in found if is_served(queues, excluded, queue)]
-                if matches := served[:QUEUES_MAX]:
+                if (matches := served[:QUEUES_MAX]) or deferred() != due_key:
                     continue
                 return
             # The queues cannot be empty before this one key is gone.

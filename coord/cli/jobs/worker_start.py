@@ -527,9 +527,10 @@ async def _work(
         if until_empty:
             tasks = [
                 end_when_empty(
-                    client, places, settings.queues, shutdown, relays, settings.excluded_queues
+                    client, places, settings.queues, shutdown, relays, settings.excluded_queues,
+                    lambda: worker.deferred_key,
                 )
-            ]
+            ]  # fmt: skip
         else:
             tasks = [each.run() for each in relays]
         if reload:

@@ -3,9 +3,11 @@
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from coord.cli.jobs.until_empty import end_when_empty
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Job, JobStore, State
 from coord.workers.testing.running_worker import shows, working
@@ -88,6 +90,29 @@ async def test_a_worker_claims_no_more_than_its_maximum_and_exits(cluster: Local
         await worker.shutdown.at_least(Urgency.DRAIN)
         assert [name for name, _, _ in await shop.started()] == ["a", "b", "c"]
         assert not worker.tally.handed_back
+
+
+@in_loop
+async def test_queues_are_not_empty_while_a_job_waits_to_run_apart(cluster: LocalCluster) -> None:
+    shop = Shop(cluster)
+    client, places = shop.store.client, shop.store.places
+
+    async def watch_all(key: bytes, no_put: bool, start_revision: int) -> Any:
+        return client.watch(key, start_revision=start_revision)  # a local client has no such filter
+
+    counting = Mock(txn=client.txn, get=client.get, watch=watch_all)
+    await shop.enqueue("suspect", crashes=2, tries=2)
+    single = await shop.enqueue("single", attempts_max=1)
+    later = places.queue("default").later
+    async with client.watch(later, prefix=True) as watch, shop.doomed(2) as worker:
+        await anext(watch)
+        shop.go.set()
+        await end_when_empty(
+            counting, places, ["default"], worker.shutdown, deferred=lambda: worker.deferred_key
+        )
+        found = await shop.store.find(single)
+        assert found
+        assert found.state is State.DONE
 
 
 @in_loop
