@@ -218,6 +218,8 @@ class AsyncJobHandle(Generic[R]):
         kv = only(await store.client.get(store.places.progress + str(self.id).encode()))
         if kv is None:
             found = await store.find(self.id)
+            if found is not None and found.id != self.id:  # it was moved
+                return await AsyncJobHandle[R](store, found.id).progress()
             job = found.job if found is not None and found.ending is None else None
             return Progress(*job.progress) if job is not None and job.progress else None
         try:

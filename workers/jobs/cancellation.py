@@ -6,7 +6,7 @@ from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.lookup import JobStatus, find_moved, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
@@ -44,7 +44,7 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
 async def undo_dead(site: Site, job_id: JobId, by: str) -> None:
     """Let a dead durable function run its undos; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
-        found = await find_surely(site, job_id)
+        found = await find_moved(site, job_id)
         if found.state is not State.DEAD:
             hint = "" if found.state in ENDED else "; cancel it to run its undos"
             raise NotReplayable(f"job {job_id} is {found.state.label}, not dead{hint}")

@@ -51,7 +51,7 @@ from coord.workers.jobs.filling import CallMarks
 from coord.workers.jobs.isolation import explain_denial
 from coord.workers.jobs.job import JobId, encode_job, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
-from coord.workers.jobs.lookup import JobStatus, find, find_surely, range_replies
+from coord.workers.jobs.lookup import JobStatus, find, find_moved, range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
@@ -642,7 +642,8 @@ class _Batch:
 async def replay(site: Site, job_id: JobId, by: str = "") -> None:
     """Put a dead job back into its queue; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
-        found = await find_surely(site, job_id)
+        found = await find_moved(site, job_id)
+        job_id = found.id
         keys = FlowKeys(site.places, job_id)
         is_later = found.state is State.LATER
         suspensions = (await site.client.get(keys.suspension)).kvs if is_later else ()

@@ -20,7 +20,7 @@ from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import JobFailed
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.lookup import find_surely
+from coord.workers.jobs.lookup import find_moved, find_surely
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -63,17 +63,22 @@ async def read_state(store: JobStore, job_id: JobId, name: str) -> bytes | None:
         UnknownJob: the job is unknown, or no longer known.
     """
     kv = only(await store.client.get(FlowKeys(store.places, job_id).state(name)))
-    await find_surely(store.site, job_id)
+    if (found := await find_moved(store.site, job_id)).id != job_id:
+        return await read_state(store, found.id, name)
     return kv.value if kv else None
 
 
-def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes, None]:
+async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes, None]:
     """Yield the encoded value of a state once it has one, and after each change until the end.
 
     Raises:
         JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
     """
-    return _follow_value(store, job_id, FlowKeys(store.places, job_id).state(name))
+    job_id = (await find_moved(store.site, job_id)).id
+    key = FlowKeys(store.places, job_id).state(name)
+    async with aclosing(_follow_value(store, job_id, key)) as values:
+        async for value in values:
+            yield value
 
 
 async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Progress, None]:
@@ -82,6 +87,7 @@ async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Prog
     Raises:
         JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
     """
+    job_id = (await find_moved(store.site, job_id)).id
     key = store.places.progress + job_id.encode()
     async with aclosing(_follow_value(store, job_id, key)) as values:
         async for value in values:
@@ -106,8 +112,10 @@ async def follow_stream(
         JobFailed, UnknownJob, NotKept: as when waiting for the result of the job.
     """
     check_whole("offset", offset, 0, OFFSET_MAX)
+    first = item_name(check_name("stream", name), offset).encode()
+    job_id = (await find_moved(store.site, job_id)).id
     streams = FlowKeys(store.places, job_id).streams
-    start = streams + item_name(check_name("stream", name), offset).encode()
+    start = streams + first
     end = ops.prefix_end(streams + f"{name}/".encode())
     async with aclosing(_follow(store, job_id, start, end, is_log=True)) as batches:
         async for kvs in batches:
@@ -127,7 +135,6 @@ async def _follow(
 
     With `is_log`, keys are only appended, so that those before the last are not read again.
     """
-    await find_surely(store.site, job_id)
     ended = asyncio.ensure_future(store.wait(job_id))
     try:
         while True:

@@ -17,7 +17,7 @@ from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import JobId, enqueued_revision
 from coord.workers.jobs.listing import every_job
-from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved, find_surely
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -89,7 +89,8 @@ async def _sweep(
 
 async def delete(site: Site, job_id: JobId, *, only_dead: bool = False, warn: Warn = None) -> None:
     """Remove one job; see `JobStore.delete`."""
-    found = await find_surely(site, job_id)
+    # Deleting the listed record of a move must not cancel the job that goes on.
+    found = await (find_moved if only_dead else find_surely)(site, job_id)
     if only_dead and found.state is not State.DEAD:
         raise Refused(f"job {job_id} is no longer dead")
     if found.state is State.HELD:

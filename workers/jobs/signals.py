@@ -39,7 +39,7 @@ from coord.workers.jobs.enqueue import enqueuing, limited
 from coord.workers.jobs.errors import SignalRefused, UnknownJob
 from coord.workers.jobs.isolation import shared_name
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
-from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.lookup import JobStatus, find_moved
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.receipts import Receipt, check_key, digest, jobs_at
 from coord.workers.jobs.role_fallback import if_permitted
@@ -99,9 +99,8 @@ async def send_signal(
         guards: tuple[Compare, ...] = ()
         try:
             with if_permitted():  # a signaller cannot read jobs
-                if (found := await find(site, job_id)) is None:
-                    raise UnknownJob(job_id)
-                guards = await _receptive(site, found)
+                found = await find_moved(site, job_id)
+                job_id, guards = found.id, await _receptive(site, found)
         except (UnknownJob, SignalRefused):
             if await _recipient(site, delivery):
                 return

@@ -220,8 +220,9 @@ class JobStore:
     ) -> JobId:
         """Give a waiting job another queue or priority, and return its new id.
 
-        It keeps its age, attempts, due time and unique key. `find`, `wait`, `endings` and `cancel`
-        follow the old id for as long as a result would be kept. For `by`, see `cancel`.
+        It keeps its age, attempts, due time and unique key. The old id leads to it for as long as a
+        result would be kept, except in `delete` without `only_dead`, which removes the record of
+        the move. For `by`, see `cancel`.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.

@@ -7,7 +7,7 @@ from coord.workers.jobs import transitions
 from coord.workers.jobs.business_keys import replaying
 from coord.workers.jobs.durable import FlowKeys, UserAction
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_moved
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -42,12 +42,12 @@ async def resuming(site: Site, found: JobStatus, *, with_key: bool = True) -> Mo
 async def wake(site: Site, job_id: JobId, by: str) -> State:
     """Wake a job; see `JobStore.wake`."""
     for _ in range(TRIES_MAX):
-        found = await find_surely(site, job_id)
+        found = await find_moved(site, job_id)
         if found.job is None or found.state not in (State.LATER, State.HELD):
             return found.state
         is_held = found.state is State.HELD
         move = transitions.nudge(found.kv) if is_held else await resuming(site, found)
-        keys = FlowKeys(site.places, job_id)
+        keys = FlowKeys(site.places, found.id)
         noted = [keys.noting(act(site, "wake", by))] if found.job.is_durable else []
         if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
             return State.HELD if is_held else State.READY

@@ -9,14 +9,14 @@ from contextlib import suppress
 import msgspec
 
 from coord.recipes.parts.interfaces import only
-from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline
+from coord.workers.errors import UnknownGate, UnknownPipeline
 from coord.workers.gates.conditions import time_text
 from coord.workers.gates.released import read_release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.durable import FlowKeys, suspension_in
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.lookup import JobStatus, find
+from coord.workers.jobs.lookup import JobStatus, find, find_moved
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import first_in_line, line_key, order_limit, width_of
 from coord.workers.jobs.queues import view
@@ -79,9 +79,8 @@ async def explain_job(store: PipelineStore, job_id: JobId) -> JobExplanation:
     Raises:
         UnknownJob: the job is unknown, or no longer known.
     """
-    found = await find(store.site, job_id)
-    if found is None:
-        raise UnknownJob(job_id)
+    found = await find_moved(store.site, job_id)
+    job_id = found.id
     reasons = [reason async for reason in reasons_of(store, found)]
     known = found.job or found.ending
     family = stage_of(known.group) if known is not None else None

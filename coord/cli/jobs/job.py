@@ -23,7 +23,7 @@ from coord.errors import Refused
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import find_moved, find_surely
+from coord.workers.jobs.lookup import find_moved
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines
@@ -179,9 +179,10 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
     Example:
         coord job delete mail:5000000000000012a0000 --yes
     """
-    wanted = list(dict.fromkeys(job_ids))
-    for job_id in wanted:
-        if (state := (await find_surely(store.site, job_id)).state) is not State.DEAD:
+    found = [await find_moved(store.site, job_id) for job_id in job_ids]
+    wanted = {each.id: each.state for each in found}
+    for job_id, state in wanted.items():
+        if state is not State.DEAD:
             raise Refused(f"job {job_id} is {state.label}; only dead jobs can be deleted")
     await warn_of_skipped_undos(store.site, [(it.queue, it.item) for it in wanted], [State.DEAD])
     confirm(f"delete {len(wanted)} dead job{'s' if len(wanted) > 1 else ''}", yes)

@@ -9,9 +9,11 @@ from coord.errors import Refused
 from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
-from coord.workers import App, Job, JobStore, Kit, State
+from coord.workers import App, Flow, Job, JobStore, Kit, State
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.new_job import NewJob
+from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.pipelines.store import PipelineStore
 
 FAR_MS = 10**13
 
@@ -110,3 +112,50 @@ def test_the_handle_of_a_moved_job_follows_it() -> None:
         assert (handle.status().id, handle.status().state) == (moved, State.LATER)
         kit.advance(minutes=2)
         assert handle.result() == 4
+
+
+@in_loop
+async def test_the_old_id_serves_to_explain_and_wake_a_job_that_was_moved_twice() -> None:
+    world = JobWorld()
+    store = store_of(world)
+    first = await world.enqueue(Job("f", due_unix_ms=FAR_MS))
+    await store.move(first, queue="other")
+    last = await store.move(first, priority=9)
+    why = await explain_job(PipelineStore(world.client, world.places, world.timer), first)
+    assert (why.id, why.state) == (str(last), "later")
+    assert await store.wake(first) is State.READY
+    assert (await store.counts("other"))[State.READY] == 1
+
+
+def test_the_old_id_serves_to_retry_and_delete_a_dead_job() -> None:
+    app, runs = App(), []
+
+    @app.job(max_attempts=1)
+    def fail() -> None:
+        runs.append(1)
+        raise OSError
+
+    with Kit(app) as kit:
+        handle = fail.options(delay=60).enqueue()
+        moved = app.jobs.move(handle.id, priority=9)
+        kit.advance(minutes=2)
+        assert handle.wait().state is State.DEAD
+        app.jobs.replay(handle.id)
+        assert (handle.wait().state, len(runs)) == (State.DEAD, 2)
+        app.jobs.delete(handle.id, only_dead=True)
+        assert app.jobs.find(moved) is None
+
+
+def test_the_old_handle_of_a_durable_function_signals_it_and_reads_its_state() -> None:
+    app = App()
+
+    @app.job
+    def approve(flow: Flow) -> None:
+        flow.set_state("answer", flow.wait("answer"))
+
+    with Kit(app) as kit:
+        handle = approve.options(delay=60).enqueue()
+        app.jobs.move(handle.id, priority=9)
+        handle.signal("answer", "yes")
+        kit.advance(minutes=2)
+        assert handle.wait_for_state("answer") == handle.get_state("answer") == "yes"
