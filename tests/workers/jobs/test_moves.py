@@ -1,6 +1,7 @@
 """A waiting job gets another queue or priority, and its old id still leads to it."""
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Flow, Job, JobStore, Kit, State
-from coord.workers.jobs.job import Attempt
+from coord.workers.jobs.job import Attempt, decode_ending, encode_ending
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
@@ -159,3 +160,11 @@ def test_the_old_handle_of_a_durable_function_signals_it_and_reads_its_state() -
         handle.signal("answer", "yes")
         kit.advance(minutes=2)
         assert handle.wait_for_state("answer") == handle.get_state("answer") == "yes"
+
+
+def test_the_record_of_a_move_is_that_of_the_golden_file() -> None:
+    golden = (Path(__file__).parents[2] / "golden/moved-job-2.json").read_bytes().strip()
+    ending = decode_ending(golden)
+    assert ending
+    assert (ending.state, ending.moved_to) == (State.CANCELLED, "other:000000000000000020000")
+    assert encode_ending(ending) == golden

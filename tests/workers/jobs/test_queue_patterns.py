@@ -47,3 +47,10 @@ async def test_the_search_passes_over_ended_jobs_and_foreign_keys() -> None:
     client.take_counts()
     assert await queues_with_jobs(client, places, ["t.*"]) == ["t.a-b", "t.a", "t.c"]
     assert client.requests <= 4 * 3 + 1
+
+
+def test_exclusions_and_failing_functions_are_read_from_the_golden_entry() -> None:
+    entry = read_entry(GOLDEN.with_name("worker-entry-2.json").read_bytes())
+    assert entry
+    assert list(filter(entry.runs, ["mail", "video", "gpu.large", "new"])) == ["mail", "new"]
+    assert entry.failing == ("convert",)
