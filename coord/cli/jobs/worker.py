@@ -166,7 +166,7 @@ async def resize(store: JobStore, names: Sequence[str], slots: int) -> None:
         if not await send_slots(store.client, store.places, name, slots):
             raise _unknown(name)
         await store.activity.record("resize", "worker", name)
-        click.echo(f"{name}: asked to use {slots} slots")
+        click.echo(f"{name}: asked to use {slots} slot{'s' if slots > 1 else ''}")
 
 
 async def _order(store: JobStore, name: str, order: WorkerCommand) -> None:
