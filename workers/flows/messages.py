@@ -11,6 +11,7 @@ import msgspec
 from coord.workers.flows.records import Record
 from coord.workers.jobs.durable import Mark
 from coord.workers.jobs.job import Attempt, JournalLine
+from coord.workers.jobs.stored_fields import NEWEST_LEVEL
 
 APPEND_CHANGES_MAX = 200  # an Append takes no more items once it has reached one of these
 APPEND_BYTES_MAX = 64 * 1024
@@ -113,10 +114,8 @@ class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):
     failure: Write = Write()
 
 
-class HasLevel(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Ask whether the space has a format level; the answer is `more`."""
-
-    level: int
+class ReadLevel(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Ask for the format level of the space."""
 
 
 class StepStarted(msgspec.Struct, frozen=True, array_like=True, tag=9):
@@ -161,7 +160,7 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 Request = (
-    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | HasLevel | Limit
+    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | ReadLevel | Limit
     | StepStarted | Leave
 )  # fmt: skip
 
@@ -184,6 +183,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
         taken_by: for Enqueue, the job that has the unique key of a child.
         cancel: the reason, once the cancellation of the job was requested.
         refusal: why the request was not carried out; the run must end.
+        level: for Load and ReadLevel, the format level of the space.
     """
 
     number: int
@@ -192,6 +192,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
     taken_by: str = ""
     cancel: str | None = None
     refusal: str = ""
+    level: int = NEWEST_LEVEL
 
 
 UNKNOWN, NOT_KEPT = b"unknown", b"not kept"  # in place of the ending of a job

@@ -39,12 +39,12 @@ from coord.workers.flows.messages import (
     Edit,
     Enqueue,
     Failure,
-    HasLevel,
     Leave,
     Limit,
     Load,
     Peek,
     Question,
+    ReadLevel,
     Sleep,
     StepStarted,
     Write,
@@ -64,6 +64,7 @@ from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.tracebacks import failure_fields
 
 UNDER_WAY_MAX = 2  # transactions; see the committer
@@ -454,8 +455,8 @@ class Recorder:
                 work = partial(self._enqueue, held, request)
             case Peek():
                 work = partial(self._peek, keys, request)
-            case HasLevel():
-                work = partial(self._has_level, request)
+            case ReadLevel():
+                work = self._read_level
             case Collect():
                 work = partial(self._collect, keys, request)
             case _:
@@ -472,17 +473,21 @@ class Recorder:
         conduct = self.conduct(held)
         prefix = conduct.keys.prefix
         start = ops.key_after(prefix + load.after.encode())
-        (page, _), undo = await asyncio.gather(
+        (page, _), undo, answer = await asyncio.gather(
             read_page(self._client, start, ops.prefix_end(prefix), PAGE_KEYS),
             self._client.get(conduct.keys.undo),
+            self._read_level(),
         )
         if (kv := only(undo)) is not None:
             act = decode_act(kv.value)
             conduct.cancel = act.what if act else ""
-        return Answer(0, _named(prefix, page.kvs), page.more)
+        return replace(answer, found=_named(prefix, page.kvs), more=page.more)
 
-    async def _has_level(self, asked: HasLevel) -> Answer:
-        return Answer(0, more=await self._store.site.levels.is_reached(asked.level))
+    async def _read_level(self) -> Answer:
+        level = NEWEST_LEVEL
+        while not await self._store.site.levels.is_reached(level):
+            level -= 1
+        return Answer(0, level=level)
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
         prefix = keys.signals_named(peek.name)

@@ -32,6 +32,7 @@ POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
 UNKEPT_NOTE = "its result cannot be kept"
 SHARED_CRASH_NOTE = "its process has died with other jobs in it"
+MISTAKE_NOTE = "a mistake in the code"
 IN_DOUBT_NOTE = "it may have run in part or in full"
 LOST_KIND = "WorkerLost"  # the kind of error of an attempt whose end nobody has seen
 ENDINGS = "@ending."
@@ -109,7 +110,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         alias: the name that it goes by since a person has given it to another call.
         cause: for a suspension, what all jobs share that are suspended for the same reason.
         checkpoint: the last one of an unfinished step, as JSON.
-        is_mistake: whether a step has failed for good because of a mistake in the code.
+        is_mistake: whether a step has failed for good because of a mistake in the code. At format
+            level 1, only the note says so.
     """
 
     kind: Kind
@@ -142,7 +144,6 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     parts: dict[str, bytes] = {}
     alias: str = ""
     cause: str = ""
-    # Version 0.5.0 reads a record without these two, and then behaves as it always has.
     checkpoint: Annotated[str, Since(2)] = ""
     is_mistake: Annotated[bool, Since(2)] = False
 
@@ -170,6 +171,11 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     def is_pending_undo(self) -> bool:
         """Whether it is an undo that has neither succeeded nor failed for good."""
         return self.kind is Kind.UNDO and not self.is_final
+
+    @property
+    def has_mistake(self) -> bool:
+        """Whether a mistake in the code has failed its step, at any format level."""
+        return self.is_mistake or self.note.startswith(MISTAKE_NOTE)
 
     @property
     def is_unreadable(self) -> bool:

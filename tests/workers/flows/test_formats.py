@@ -4,11 +4,13 @@ import hashlib
 import json
 from pathlib import Path
 
+import msgspec
 import pydantic
 
 from coord.workers import App, Flow, Kit
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
+from coord.workers.flows.replay.loops import Progress
 from coord.workers.jobs.durable import FlowKeys, Mark, SentSignal, decode_signal, mark_of, marked
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Attempt, Job, JobId, decode_job, encode_job
@@ -97,3 +99,11 @@ def test_what_a_step_keeps_of_its_attempts() -> None:
     assert decode_record(bytes.fromhex(golden["record"])) == record
     assert decode_job(golden["job"].encode()) == job
     assert (encode_record(record).hex(), encode_job(job).decode()) == (*golden.values(),)
+
+
+def test_what_a_loop_keeps_beside_its_position() -> None:
+    golden = json.loads((Path(__file__).parents[2] / "golden/loop-progress-1.json").read_text())
+    old, new = (Progress(2, b"i", [b"o"], b"f", is_saved_early=each) for each in (False, True))
+    stored = [bytes.fromhex(golden[f"level {level}"]) for level in (1, 2)]
+    assert [msgspec.msgpack.decode(each, type=Progress) for each in stored] == [old, new]
+    assert msgspec.msgpack.encode(new) == stored[1]

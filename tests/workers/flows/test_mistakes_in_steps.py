@@ -144,3 +144,12 @@ def test_a_step_that_has_passed_its_key_on_needs_a_decision_for_that(releases: R
     releases.deploy("flow.step(pay, flow, '')", step)
     releases.deploy("flow.step(pay, flow, 'Rome')", step)
     assert ("has other arguments" in releases.suspension, releases.effects) == (True, [])
+
+
+def test_other_arguments_leave_the_mistake_behind(releases: Releases) -> None:
+    body = PAID + "try: flow.step(ship, %r)\nexcept KeyError: raise"
+    step = "def ship(to): refuse() if to else {}['zip']"
+    releases.deploy(body % "", step, max_attempts=2)
+    releases.kit.advance(seconds=5)
+    releases.deploy(body % "Rome", step, max_attempts=2)
+    assert (releases.handle.wait().state, releases.effects) == (State.DEAD, ["charged", "refunded"])

@@ -181,6 +181,8 @@ class Rule:
             fresh = replace(
                 self._rebound(strand, call, entry), status=Status.WAITING, checkpoint=""
             )
+            if record.has_mistake:
+                fresh = replace(fresh, is_mistake=False, note="")
             self._journal.amend(entry.name, replace(fresh, is_fatal=False, types=b""))
             return entry
         decision = self._use(resolution_name(call.label, call.line, entry.label))

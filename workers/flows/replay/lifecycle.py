@@ -14,7 +14,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import Declaration, Link, NoRetry, Snooze
 from coord.workers.errors import BadArguments
 from coord.workers.flows.errors import Suspended
-from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Write
+from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, ReadLevel, Write
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.records import (
     ARGUMENTS,
@@ -72,8 +72,11 @@ class Replay:
         """Read the journal; if the job was dead, forget what has ended it."""
         after, was_dead, more = "", False, self.run.link.job.is_durable
         unreadable: list[str] = []
+        if not more:
+            self.run.level = (yield ReadLevel()).level
         while more:
             page: Answer = yield Load(after)
+            self.run.level = page.level
             for after, value in page.found:
                 was_dead |= after == DEAD
                 if not self._restore(after, value):

@@ -42,6 +42,7 @@ class Progress(msgspec.Struct, array_like=True):
         opening: hashes of the first calls of the first round.
         following: a hash of the first call after the position was saved.
         is_saved_early: whether that call has followed `save` within the same pass of its loop.
+            Without it, a replay that misses that call is suspended with a less exact cause.
     """
 
     loops: int
@@ -247,7 +248,8 @@ class Loops:
                 progress.opening.append(mark)
         elif not loop.is_resumed:
             if is_first:
-                progress.following, progress.is_saved_early = mark, _is_in_rest(loop)
+                progress.following = mark
+                progress.is_saved_early = self._run.level >= 2 and _is_in_rest(loop)
                 hint = msgspec.msgpack.encode(progress)
                 journal.amend(loop.call.name, replace(journal.records[loop.call.name], hint=hint))
         else:

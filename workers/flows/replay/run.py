@@ -67,6 +67,7 @@ from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JOURNAL_FORMAT
 from coord.workers.jobs.names import FLOW_GROUPS
+from coord.workers.jobs.stored_fields import OLDEST_LEVEL
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000
@@ -116,6 +117,7 @@ class Run:
         early_calls: how many calls are at work before the end of the journal.
         body: the code of the function.
         is_dry: whether it only checks the code, and must begin no work.
+        level: the format level of the space when the run began; no record is written above it.
     """
 
     def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
@@ -126,6 +128,7 @@ class Run:
         self.hasher = Hasher()
         self.body: CodeType | None = None
         self.is_dry = False
+        self.level = OLDEST_LEVEL
         self.mark = replace(mark_of(link.job, declared.version), format=JOURNAL_FORMAT)
         self.main = Strand()
         self.cancel: str | None = None

@@ -106,7 +106,7 @@ class StepCalls:
         tried = f" after {record.attempts} attempts" if record.attempts > 1 else ""
         message = f"step {name} at {record.line} failed{tried}: {line}"
         error = StepFailed(message, name, record.error_kind, record.attempts)
-        error._is_mistake = record.is_mistake
+        error._is_mistake = record.has_mistake
         if line != trace:
             error.add_note(trace)
         if record.types:
