@@ -10,12 +10,14 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.business_keys import replaying
 from coord.workers.jobs.cancellation import cancelled
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, encode_ending
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.jobs.transitions import Move, ask_to_end, enqueue, limits_of, purge_dead, replay
+from coord.workers.jobs.transitions import Move, ask_to_end, enqueue, limits_of, purge_dead
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.option_changes import changed_job
 from coord.workers.pipelines.run import OptionChange
@@ -74,13 +76,14 @@ class StageJobs:
 
         Raises:
             JobsGone: some of them are no longer stored; the message names one.
-            Misuse: see `reviving`.
+            NotReplayable, Misuse: see `reviving`.
             NotLeader: the term is over.
         """
         gone: list[str] = []
         for first in range(0, len(jobs), JOBS_AT_ONCE):
             names = jobs[first : first + JOBS_AT_ONCE]
-            found = await asyncio.gather(*map(self._replaying, names))
+            keys: dict[str, JobId] = {}
+            found = await asyncio.gather(*(self._replaying(name, keys) for name in names))
             gone += [name for name, move in zip(names, found, strict=True) if move is None]
             moves = [move for move in found if move is not None and move.ops]
             await make_moves(self.term, moves)
@@ -114,8 +117,11 @@ class StageJobs:
             ),
         )
 
-    async def _replaying(self, name: str) -> Move | None:
-        """Return the step that retries a job, empty if that is done already; None if it is gone."""
+    async def _replaying(self, name: str, keys: dict[str, JobId]) -> Move | None:
+        """Return the step that retries a job, empty if that is done already; None if it is gone.
+
+        `keys` has the unique keys that the other steps of the same transaction take.
+        """
         places, job_id = self.site.places, JobId.parse(name)
         group, at = group_of(self.pipeline, self.stage), places.queue(job_id.queue)
         item, key = job_id.item.encode(), name.encode()
@@ -132,9 +138,15 @@ class StageJobs:
         job = None if kv is None else decode_job(kv.value)
         if kv is None or job is None:
             return None
+        if job.is_durable and job.unique and keys.setdefault(job.unique, job_id) != job_id:
+            raise NotReplayable(
+                f"jobs {keys[job.unique]} and {job_id} have the same unique key; retry one with "
+                "`coord job retry`, or go on without it by `coord pipeline give-up`"
+            )
+        move = await reviving(self.site, job_id, kv, job, self.changes)
         if job.is_durable and self.children is not None:
             await self.children(self.term, job_id)
-        return await reviving(self.site, job_id, kv, job, self.changes)
+        return move
 
 
 async def reviving(
@@ -143,9 +155,10 @@ async def reviving(
     """Return the step that runs a failed job (`kv`) of a stage again, with its current options.
 
     For another queue or priority, a new job takes its place. A durable function stays where it is,
-    because its journal belongs to its id.
+    because its journal belongs to its id, and it takes its unique key back.
 
     Raises:
+        NotReplayable: another job has that key now.
         Misuse: the name of a new limit cannot be built from its arguments.
     """
     places, stored = site.places, job
@@ -154,9 +167,9 @@ async def reviving(
         job, new_queue, new_priority = changed_job(job_id, job, changes)
         if not job.is_durable:
             queue, priority = new_queue, new_priority
-    is_limited = bool((await site.client.get(places.queue(queue).limit)).kvs)
     if (queue, priority) == (job_id.queue, job_id.priority):
-        return replay(places, job_id, kv, job, queue_limited=is_limited)
+        return await replaying(site.client, places, job_id, kv, job)
+    is_limited = bool((await site.client.get(places.queue(queue).limit)).kvs)
     now_unix_ms = site.timer.now_unix_ms()
     new = JobTemplate.of(queue, priority, job).job(job.group, now_unix_ms, job.feeds)
     new = replace(new, limits=limits_of(new, queue, queue_limited=is_limited), headers=job.headers)

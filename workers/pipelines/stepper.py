@@ -15,6 +15,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
+from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import record_outcome
@@ -229,7 +230,7 @@ class Stepper:
         failed = StageJobs(self._term, self._site, at.id, stage, self._children, changes)
         try:
             await failed.put_back(jobs)
-        except (JobsGone, Misuse) as error:
+        except (JobsGone, NotReplayable, Misuse) as error:
             await self._fail(at, at.run, stage, str(error))
 
     async def _end_jobs(self, at: _At, facts: Facts) -> None:

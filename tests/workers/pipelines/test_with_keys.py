@@ -2,10 +2,11 @@
 
 import pytest
 
-from coord.errors import Misuse
+from coord.errors import Misuse, Refused
 from coord.workers import (
     App,
     Context,
+    Flow,
     Kit,
     NoRetry,
     Order,
@@ -121,3 +122,73 @@ def test_a_stage_names_the_dead_job_that_it_waits_behind():
         kit.run()
         told = "\n".join(app.pipelines.explain(started).lines())
         assert f"order key a wait behind the dead job {dead.id}" in told
+
+
+class _Orders:
+    """A stage that spawns a durable function with a business key, which fails until `is_up`."""
+
+    def __init__(self, spawns: int = 1) -> None:
+        self.app, self.is_up = App(), False
+
+        def charge() -> None:
+            if not self.is_up:
+                raise NoRetry("down")
+
+        @self.app.job(unique=Unique(key="{order}", policy="keep"))
+        def fulfil(flow: Flow, order: int) -> None:
+            flow.step(charge)
+            flow.wait("packed")
+
+        @self.app.job
+        def take(ctx: Context, attempt: int) -> None:
+            if ctx.attempt < attempt:
+                raise ConnectionError
+            ctx.spawn(fulfil.call(7))
+
+        calls = (take.call(each + 1) for each in range(spawns))
+        self.fulfil = fulfil
+        self.pipeline = Pipeline("p", (Stage("take", listed(*calls)),), fail_fast=False)
+
+
+@pytest.mark.parametrize("by_job", [False, True])
+def test_a_retried_durable_job_of_a_stage_takes_its_key_back(by_job):
+    orders = _Orders()
+    with Kit(orders.app) as kit:
+        started = orders.app.pipelines.start(orders.pipeline)
+        kit.run()
+        dead, orders.is_up = orders.fulfil.find(order=7), True
+        orders.app.jobs.replay(dead.id) if by_job else orders.app.pipelines.retry(started)
+        kit.run()
+        assert orders.fulfil.enqueue(7).id == dead.id
+
+
+def test_it_stays_dead_while_another_job_has_its_key():
+    orders = _Orders()
+    with Kit(orders.app) as kit:
+        started = orders.app.pipelines.start(orders.pipeline)
+        kit.run()
+        dead, orders.is_up = orders.fulfil.find(order=7), True
+        other = orders.fulfil.enqueue(7)
+        with pytest.raises(Refused, match=f"taken by job {other.id}"):
+            orders.app.jobs.replay(dead.id)
+        orders.app.pipelines.retry(started)
+        kit.run()
+        assert dead.status().state.value == "dead"
+        assert f"taken by job {other.id}" in str(orders.app.pipelines.status(started))
+        other.signal("packed")
+        kit.run()
+        orders.app.pipelines.retry(started)
+        kit.run()
+        assert orders.fulfil.enqueue(7).id == dead.id
+
+
+def test_two_dead_jobs_of_a_stage_do_not_both_get_one_key():
+    orders = _Orders(spawns=2)
+    with Kit(orders.app) as kit:
+        started = orders.app.pipelines.start(orders.pipeline)
+        kit.advance(seconds=2)
+        orders.is_up = True
+        orders.app.pipelines.retry(started)
+        kit.run()
+        assert len(kit.jobs("default", "dead")) == 2
+        assert "have the same unique key" in str(orders.app.pipelines.status(started))
