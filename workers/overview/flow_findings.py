@@ -37,7 +37,8 @@ async def find_flow_findings(
     for group in await suspended_groups(
         store.site, await store.queues() if queues is None else queues
     ):
-        more = f", and so are {group.count - 1} more" if group.count > 1 else ""
+        verb = "is" if group.count == 2 else "are"
+        more = f", and so {verb} {group.count - 1} more" if group.count > 1 else ""
         text = f"{group.name} is suspended{more}; see coord job show {group.sample}"
         found.append(warning(f"job {group.sample}", text, group.cause))
     suspects = await _suspects(store)

@@ -112,7 +112,7 @@ def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
             if advice := each.note.removeprefix(each.cause).lstrip(":. "):
                 click.echo(f"  {advice}")
     if any("coord job resolve" in each.note for each in groups):
-        click.echo("to decide before they are suspended, give `coord job resolve` the same -A")
+        click.echo("for jobs that are not suspended yet, give `coord job resolve` the same -A")
     click.echo(_summary(counts))
 
 

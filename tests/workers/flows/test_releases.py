@@ -92,6 +92,7 @@ def test_a_result_of_another_type_waits(release: Release, mended_by: str) -> Non
     handle = release.across(release.calling("count"), new)
     assert handle.status().state is State.LATER
     assert "this release cannot read its value" in release.shown(handle)
+    assert "See count#1" in release.shown(handle)
     if mended_by == "an answer":
         assert release.shop.app.flows.answer(handle.id, "count", 5) == "count#1"
         assert handle.result() == 5

@@ -504,8 +504,8 @@ class Run:
         except UNREADABLE_VALUE as error:
             problem = f"{UNREADABLE_NOTE} at {call.line}"
             note = (
-                f"{problem}: {self.values.reason(error)}. Start a worker of the earlier release, "
-                "or use `coord job answer` or `coord job redo`"
+                f"{problem}: {self.values.reason(error)}. See {short_name(call.name)}. Start a "
+                "worker of the earlier release, or use `coord job answer` or `coord job redo`"
             )
             if isinstance(error, StorageUnavailable):
                 self.fault = self.fault or note
@@ -546,10 +546,13 @@ class Run:
             f"{kind_of(error)} at {line}",
             "" if self.values.hides_errors else f": {said}",
         )
+        is_mistake = self.mistake_in(error) is not None
         advice = "Deploy a fix, and it continues"
+        if not is_mistake:  # such as an outage of a service
+            advice = f"It is tried again from time to time, or at once by `coord job wake {job}`"
         if self.records_of(error):
             advice = f"After a fix, `coord job retry {job}` makes that call again"
-        if self.declared.undo_for is not None and self.mistake_in(error) is None:
+        if self.declared.undo_for is not None and not is_mistake:
             advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
         self.blame(error)
