@@ -314,8 +314,9 @@ class JobStore:
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
-            NotReplayable: it is not dead, or is a durable function whose unique key another job has
-                now, or its pipeline is stopping; with `undo`, also if it is no durable function.
+            NotReplayable: it is not dead, or its pipeline is stopping, or it is a durable function
+                with a step in doubt or whose unique key another job has now; with `undo`, also if
+                it is no durable function.
         """
         await (cancellation.undo_dead if undo else enqueue.replay)(self.site, _parsed(job_id), by)
 
