@@ -186,10 +186,10 @@ async def test_a_stop_returns_running_and_waiting_jobs(store: JobStore, name: st
 
 
 @in_loop
-async def test_the_jobs_of_a_lost_worker_run_apart(store: JobStore) -> None:
+async def test_the_jobs_of_a_lost_worker_run_apart_in_their_last_attempt(store: JobStore) -> None:
     await LimitStore(store.client).set("api", Limit(rate=30, burst=3))
-    ids = await put(store, "child", ["once"] * 3, limits=("api",))
-    async with working(store.client, APP):
+    ids = await put(store, "child", ["once"] * 3, limits=("api",), attempts_max=2)
+    async with working(store.client, APP, stop_at_lease_end=True):  # it regains no claim
         await shows(store, "running", times=3)
         held = await store.client.get(store.places.queue("default").held, prefix=True)
         await cast(Any, store.client).revoke(held.kvs[0].lease)
