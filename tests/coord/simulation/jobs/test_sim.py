@@ -22,6 +22,7 @@ from coord.simulation.recipes import campaign
 from coord.simulation.recipes.player import Manners
 from coord.store import claim_waits
 from coord.workers.flows import recorder
+from coord.workers.flows.records import Status, decode_record, encode_record
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.waker import _Waker
 from coord.workers.jobs.bulk_transitions import end_many
@@ -163,12 +164,14 @@ def test_durable_functions_keep_their_promises() -> None:
     assert outcome.counts["durable functions: functions that returned"] > 0
 
 
-def _forgetting_steps(self: Replay, key: str, value: bytes, honest: Any = Replay._restore) -> None:
-    """Lose a record in the first replay, and the rule that would suspend the job for that."""
+def _forgetting_steps(self: Replay, key: str, value: bytes, honest: Any = Replay._restore) -> bool:
+    """Lose a result in the first replay, and the rule that would suspend the job for that."""
     if key.endswith("/0/act#1") and self.run.link.job.snoozes == 1:
         vars(self.run.rule)["check"] = lambda *_: None
-    else:
-        honest(self, key, value)
+        record = decode_record(value)
+        assert record is not None
+        value = encode_record(msgspec.structs.replace(record, status=Status.WAITING, attempts=0))
+    return bool(honest(self, key, value))
 
 
 async def _no_notes(*_: object) -> dict[int, str]:
@@ -196,6 +199,7 @@ def test_a_mistake_in_durable_functions_is_noticed(
     _cut_workers_off(monkeypatch)
     with monkeypatch.context() as planted:
         planted.setattr(owner, name, mistake)
-        seeds = (it for it in range(1, 30) if _is_found(said, "durable functions", 1, first=it))
+        tried = (45, *range(1, 30))  # few seeds lose a claim just after an enqueue; the first does
+        seeds = (it for it in tried if _is_found(said, "durable functions", 1, first=it))
         found = next(seeds)
     assert run_seed(found, ["durable functions"]).failure == ""
