@@ -332,6 +332,7 @@ def aftermath(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Aftermath]:
         holds: dict[MakeHold, Holding] = {row: row(client, row.__name__) for row in HOLDS}
         for watched in views.values():
             stack.enter_context(watched.view)
+        eventually(lambda: all(each.view.error is None for each in views.values()))  # a first build
         inside, down = threading.Barrier(len(holds) + 1, timeout=WAIT_S), threading.Event()
 
         def hold(holding: Holding) -> None:

@@ -83,7 +83,6 @@ def test_a_failed_pipeline_needs_attention_and_shows_no_secret(browser: Browser)
     assert (error["args"]["file"], error["cause"]) == ("a.csv", "no customer_id")
     for each in (path, "/api/pipelines?ended", f"/api/jobs/{error['job']}", "/api/jobs", AT):
         assert "hunter2" not in str(browser.get(each)), each
-    browser.post("/api/jobs/retry", ids=[error["job"]])
     browser.post(need(browser, "pipeline")["offers"][0]["path"])
     assert browser.get(path)["state"] == "running"
     until(lambda: browser.get("/api/overview")["pipelines"], "the overview has it")
