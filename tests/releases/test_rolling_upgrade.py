@@ -93,8 +93,11 @@ def test_nothing_is_lost_repeated_or_refused(fleet, site, previous_release):
     assert outcome == json.loads((PREVIOUS / "outcome.json").read_text())
     await_equal_members(fleet, 12000)
     for log in site.folder.glob("*.log"):
-        for text in ("pw-", "Traceback", "permission denied"):
-            assert text not in log.read_text(), log.read_text()
+        text = log.read_text()
+        assert "pw-" not in text, text
+        assert "permission denied" not in text, text
+        planted = text.count('raise NameError("recipt")') + text.count("raise NoRetry(")
+        assert text.count("Traceback") == planted, text
 
 
 def test_the_previous_release_finishes_what_this_one_has_begun(tmp_path, previous_release):
