@@ -14,7 +14,7 @@ from typing import Any
 import attrs
 import click
 
-from coord.cli.common_first import CommonFirstCommand
+from coord.cli.option_help import CommonFirstCommand
 from coord.cli.settings_file import option_name, read_settings
 from coord.errors import ErrorCode, Misuse
 

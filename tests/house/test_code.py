@@ -10,6 +10,7 @@ pytestmark = pytest.mark.long  # parsing every file
 UNSAFE = {"pickle", "marshal", "shelve", "dill"}
 # Each of these files has one sleep, for a reason other than to wait for something.
 SLEEPS = {
+    "tests/recipes/test_live.py": "a read and a close take several ticks of a view's clock",
     "tests/workers/console/shop_runs.py": "sample jobs take time, so that screenshots have bars",
 }
 

@@ -106,13 +106,17 @@ async def test_a_callback_that_raises_does_not_stop_it() -> None:
         assert live.error is None
 
 
+async def _several_ticks() -> None:
+    await asyncio.sleep(0.05)
+
+
 @in_loop
 async def test_a_first_read_that_is_slow_but_in_time_is_no_warning(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     class Slow(LocalClient):
         async def get(self, key: Text, **options: Any) -> RangeReply:
-            await asyncio.sleep(0.05)  # several ticks of the view's clock
+            await _several_ticks()
             return await super().get(key, **options)
 
     monkeypatch.setattr(view, "STALE_S", 0.01)
@@ -132,7 +136,7 @@ async def test_a_view_that_takes_long_to_close_does_not_warn_that_it_is_closed(
         try:
             await asyncio.Event().wait()
         finally:
-            await asyncio.sleep(0.05)
+            await _several_ticks()
 
     monkeypatch.setattr(view, "STALE_S", 0.01)
     live = Live(LocalCluster().client(), "c/")

@@ -12,9 +12,9 @@ from coord import aio
 from coord.certificates.port import PortTls
 from coord.cli.access import access, tls_access_options
 from coord.cli.arguments import SECONDS
-from coord.cli.common_first import CommonFirstCommand
 from coord.cli.console_process import check_installed
 from coord.cli.jobs.application import app_flag, load_for, places_for, space_option
+from coord.cli.option_help import CommonFirstCommand
 from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.connection import until_signalled
 from coord.client.credentials import Access

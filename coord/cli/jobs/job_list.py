@@ -5,11 +5,11 @@ from functools import partial
 
 import click
 
-from coord.cli.common_first import CommonFirstCommand
 from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_flows import typed_value
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.redraw import shown, watch_option
+from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.workers.flows.search import first_matching
 from coord.workers.flows.store import suspended_lines

@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
-from coord.cli.common_first import CommonFirstCommand
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.known_names import known_option, warn_if_unrunnable
 from coord.cli.jobs.schedule_options import Said, schedule_options
 from coord.cli.jobs.schedule_store import signed, with_schedules
+from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.app import json_form
