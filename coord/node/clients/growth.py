@@ -35,6 +35,7 @@ _SESSION_VALUE_BYTES = 4 * KIB
 _WORKER_VALUE_BYTES = 64 * KIB  # the same for a client that may use the reserve
 _DELETE_CREDIT_BYTES = 2 * KIB  # for the records of a deletion, as when a job is cancelled
 _CLAIM_CREDIT_BYTES = 256  # by which the ending of a small job exceeds it, until it is packed
+_COUNT_CREDIT_BYTES = 512  # for the entry that counts a success, until the steward folds it
 
 
 @attrs.frozen
@@ -114,7 +115,8 @@ class GrowthFilter:
     def _freed(self, op: DeleteRange) -> int:
         if op.range_end:
             return OBJECT_BYTES * self.store.count(op.key, op.range_end)
-        return self._size_of(op.key) + _CLAIM_CREDIT_BYTES * self.store.is_claimed(op.key)
+        credit_bytes = _CLAIM_CREDIT_BYTES + _COUNT_CREDIT_BYTES
+        return self._size_of(op.key) + credit_bytes * self.store.is_claimed(op.key)
 
     def _size_of(self, key: bytes) -> int:
         kv = self.store.current(key)
