@@ -13,7 +13,7 @@ from types import TracebackType
 
 from coord.workers.app import hooks
 from coord.workers.errors import AppNotFound
-from coord.workers.facade import load
+from coord.workers.facade import importing, load
 
 ANSWER_S = 2.0
 CHAIN_MAX = 50  # length of a chain of exceptions; earlier ones are left out
@@ -126,6 +126,7 @@ def _shorten_chain(error: BaseException) -> None:
 _IMPORTING = (
     os.path.dirname(importlib.__file__) + os.sep,
     load.__file__,
+    importing.__file__,
     os.path.join(os.path.dirname(__file__), "__main__.py"),
 )
 _PACKAGE = os.path.dirname(os.path.dirname(hooks.__file__))
