@@ -7,6 +7,7 @@ import msgspec
 import structlog
 
 from coord.client import ops
+from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import keep_running, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
 from coord.old_names.renamed import add_old_names

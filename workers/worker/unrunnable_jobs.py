@@ -17,6 +17,7 @@ import msgspec
 import structlog
 
 from coord.client import ops
+from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import pause_before_retry, until_answered
 from coord.client.shield import outlasting
 from coord.client.tasks import join
