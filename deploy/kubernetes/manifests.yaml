@@ -287,7 +287,7 @@ metadata:
     app.kubernetes.io/version: 0.6.0
     helm.sh/chart: coord-0.6.0
   annotations:
-    coord/pod-checksum: "8478092b4bce16c8409ccb9412ea9bc0298e31749aa2e6bb9e7627f010da19a7"
+    coord/pod-checksum: "d571e5d3b3dcc3ef294d3739816e71ec7098573078521cd8e07f23a4c4593636"
 spec:
   serviceName: coord-members
   replicas: 3
