@@ -13,6 +13,7 @@ from coord.workers import (
     Pipeline,
     PipelineDone,
     Stage,
+    State,
     Unique,
     listed,
 )
@@ -157,6 +158,7 @@ def test_a_retried_durable_job_of_a_stage_takes_its_key_back(by_job):
         started = orders.app.pipelines.start(orders.pipeline)
         kit.run()
         dead, orders.is_up = orders.fulfil.find(order=7), True
+        assert dead is not None
         orders.app.jobs.replay(dead.id) if by_job else orders.app.pipelines.retry(started)
         kit.run()
         assert orders.fulfil.enqueue(7).id == dead.id
@@ -168,6 +170,7 @@ def test_it_stays_dead_while_another_job_has_its_key():
         started = orders.app.pipelines.start(orders.pipeline)
         kit.run()
         dead, orders.is_up = orders.fulfil.find(order=7), True
+        assert dead is not None
         other = orders.fulfil.enqueue(7)
         with pytest.raises(Refused, match=f"taken by job {other.id}"):
             orders.app.jobs.replay(dead.id)
@@ -190,5 +193,5 @@ def test_two_dead_jobs_of_a_stage_do_not_both_get_one_key():
         orders.is_up = True
         orders.app.pipelines.retry(started)
         kit.run()
-        assert len(kit.jobs("default", "dead")) == 2
+        assert len(kit.jobs("default", State.DEAD)) == 2
         assert "have the same unique key" in str(orders.app.pipelines.status(started))

@@ -291,7 +291,7 @@ async def test_a_suspect_and_single_attempts_do_not_wait_for_each_other_for_long
             ("twice", {"crashes": 2, "tries": 2}),
             ("next", {"attempts_max": 1}),
         ):
-            await shop.enqueue(name, **options)
+            await shop.enqueue(name, **options)  # type: ignore[arg-type]
             assert (await shop.starts.get())[0] == name
 
 
