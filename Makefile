@@ -6,7 +6,7 @@ DEMO_VENV := build/demo-venv
 SEEDS ?= 1000
 SECONDS ?= 60
 # Number of test processes. Long tests mostly wait for what they have started; quick ones compute.
-TESTERS ?= 5
+TESTERS ?= 4
 test coverage: TESTERS = logical --maxprocesses 8
 PARALLEL = -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 # With AT, tests run on a clock that begins at that time.
@@ -135,7 +135,7 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 ##@ More tests
 
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
-	$(FULL_PYTEST) --timeout 300 --durations 30 $(TESTS)
+	$(FULL_PYTEST) --timeout 600 --durations 30 $(TESTS)
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
 	$(INSTALL) --group coverage

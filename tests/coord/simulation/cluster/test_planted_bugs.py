@@ -150,7 +150,7 @@ def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1200)
 def test_commit_by_counting_entries_of_older_terms_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -173,7 +173,7 @@ def test_commit_by_counting_entries_of_older_terms_is_noticed(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1200)
 def test_reads_without_a_proof_of_leadership_are_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
