@@ -1,6 +1,6 @@
 // Elements that several pages use.
 
-import { isAllowed, post } from "./api.js";
+import { isAllowed, post, withoutEffect } from "./api.js";
 import { h } from "./dom.js";
 import { formatElapsed, formatNumber, formatRelative, formatTime, plural } from "./format.js";
 import { displayJson } from "./json.js";
@@ -128,10 +128,10 @@ export const jsonText = (value) => h("pre", { tabindex: 0 }, displayJson(value, 
  *
  * @param {string} label
  * @param {string} path
- * @param {object | (() => object)} [body]
+ * @param {object | (() => object)} [body] to which the named fields of the question are added
  * @param {object} [options]
  * @param {string} [options.question] to ask first
- * @param {Node} [options.details] to show below the question
+ * @param {any} [options.details] to show below the question, or a function that reads them when it is asked
  * @param {string} [options.done] to show on success
  * @param {string} [options.subject] what the messages name; by default, what the path or the ids name
  * @param {string} [options.style]
@@ -153,11 +153,17 @@ export function actionButton(
       onclick: async (event) => {
         if (isSecondClick(event)) return;
         const pressed = event.currentTarget;
-        const content = typeof body === "function" ? body() : body; // the page goes on changing behind the question
+        let content = typeof body === "function" ? body() : body; // the page goes on changing behind the question
         const about = subject ?? subjectOf(path, content);
         try {
-          if (question && !(await askToConfirm(question, label, details))) return;
           pressed.busy = pressed.disabled = true;
+          if (question) {
+            const shown =
+              typeof details === "function" ? await Promise.resolve(details()).catch(withoutEffect) : details;
+            const answers = await askToConfirm(question, label, shown);
+            if (!answers) return;
+            content = { ...content, ...answers };
+          }
           let response = await change(about, path, content);
           const refused = [...(response.refused ?? [])];
           let count = response.done ?? 0;
@@ -234,15 +240,50 @@ export const skippedUndos = () =>
     " if it is dead.",
   );
 
-/** Ask a question, with `details` below it; return whether the user agreed. */
+/** What a change does, for its question: a table of before and after, and what will be sent or repeated.
+ *
+ * @param {any[][]} rows each [label, before, after], or [label, after] for something new; false is left out
+ * @param {...any} effects sentences */
+export function beforeAndAfter(rows, ...effects) {
+  const shown = rows.filter(Boolean);
+  const hasBefore = shown.some((row) => row.length > 2);
+  const titles = [h("span", { class: "hidden" }, "What"), "Before", "After"];
+  const line = ([label, ...values]) =>
+    h(
+      "tr",
+      null,
+      h("th", { scope: "row" }, label),
+      hasBefore && h("td", null, values.at(-2)),
+      h("td", { class: "after" }, values.at(-1)),
+    );
+  const heads = titles.map((title) => h("th", { scope: "col" }, title));
+  return [
+    h(
+      "table",
+      { class: "comparison" },
+      hasBefore && h("thead", null, h("tr", null, heads)),
+      h("tbody", null, shown.map(line)),
+    ),
+    effects.filter(Boolean).map((effect) => h("p", { class: "effect" }, effect)),
+  ];
+}
+
+/** Ask a question, with `details` below it, which begin with `beforeAndAfter`.
+ *
+ * @returns {Promise<Record<string, any> | null>} null if the user declines; otherwise the named fields among the
+ * details, where a checkbox is true or false */
 export function askToConfirm(question, label, ...details) {
   return new Promise((resolve) => {
-    const end = (answer) => (event) => {
+    const end = (isAgreed) => (event) => {
       if (isSecondClick(event)) return;
-      if (answer && ![...box.querySelectorAll("input")].every((field) => field.reportValidity())) return;
+      const fields = [...box.querySelectorAll("input, select, textarea")];
+      if (isAgreed && !fields.every((field) => field.reportValidity())) return;
+      const answers = fields
+        .filter((field) => field.name && (field.type !== "radio" || field.checked))
+        .map((field) => [field.name, field.type === "checkbox" ? field.checked : field.value]);
       box.close();
       box.remove();
-      resolve(answer);
+      resolve(isAgreed ? Object.fromEntries(answers) : null);
     };
     const box = h(
       "dialog",
