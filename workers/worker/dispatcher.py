@@ -25,7 +25,7 @@ from coord.workers.worker.held_job import (
     Verdict,
     before_start,
 )
-from coord.workers.worker.isolation import DEFER_MS, Separation, Suspects, is_repeated_suspect
+from coord.workers.worker.isolation import DEFER_MS, Separation, Suspects
 from coord.workers.worker.job_requests import LogFeeds
 from coord.workers.worker.pipeline_stops import PipelineStops
 
@@ -268,13 +268,13 @@ class Dispatcher:
             self.sweep_later()
 
     def _review_separated(self) -> None:
-        """Admit those whose way is clear. A suspect stays; a single attempt tries other workers."""
+        """Admit those whose way is clear. The others soon try again, on any worker."""
         line, now_s = self._separation.waiting, asyncio.get_running_loop().time()
         admitted, overdue = [], []
         for held in [line.popleft() for _ in range(len(line))]:
             if self._separation.admit(held, now_s):
                 admitted.append(held)
-            elif is_repeated_suspect(held) or now_s - held.held_s < BACKLOG_WAIT_S:
+            elif now_s - held.held_s < BACKLOG_WAIT_S:
                 line.append(held)
             else:
                 overdue.append(held)

@@ -10,11 +10,12 @@ the suspects that have crashed twice.
 import math
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator
+from itertools import takewhile
 
 from coord.errors import Misuse
 from coord.workers.child_protocol import Failed
 from coord.workers.jobs import attempts
-from coord.workers.jobs.job import Attempt, encode_job
+from coord.workers.jobs.job import Attempt, JobId, encode_job
 from coord.workers.worker.held_job import HeldJob, PutBack
 
 ALONE_EVERY = 5
@@ -22,6 +23,8 @@ NARROWING = 8  # each crash of a last attempt divides the number of suspects in 
 DEFER_MS = 1_000  # and a millisecond for each slot, because so many may wait
 REPEATED_CRASHES = 2  # one is usually the fault of the machine, and must delay nobody
 SEPARATION_S = 30.0
+RETURN_S = 3 * DEFER_MS / 1000  # a deferred job that is not back by then has gone elsewhere
+FORGET_S = 600.0
 
 
 def runs_alone(held: HeldJob) -> bool:
@@ -86,34 +89,43 @@ class Suspects:
 class Separation:
     """Keeps the single attempts of one worker from starting beside repeated suspects.
 
-    Such a suspect waits in the worker for the running ones, or steady work would starve it. It
-    keeps new ones out while it waits and while it runs, each for at most SEPARATION_S.
+    Steady work would starve such a suspect. So it keeps new single attempts out while it keeps
+    coming back for its turn, and while it runs, each for at most SEPARATION_S.
     """
 
     def __init__(self) -> None:
         self.waiting: deque[HeldJob] = deque()
-        """Those of both kinds that may not start yet. Each takes a slot."""
+        """Those of both kinds that may not start yet."""
         self._singles: set[HeldJob] = set()
-        self._suspects: set[HeldJob] = set()
-        """Those of each kind that may run."""
+        """The single attempts that may run."""
         self._until_s: dict[HeldJob, float] = {}
-        """Until when each suspect keeps single attempts out; the latest time is last."""
+        """The suspects that may run, and until when each keeps others out; the latest is last."""
+        self._turn_s: dict[JobId, float] = {}
+        """When each suspect that was refused runs in any case; the earliest is first."""
+        self._reserved_until_s = -math.inf
 
     def admit(self, held: HeldJob, now_s: float) -> bool:
         """Let a job run unless one of the other kind is in its way; return whether it may."""
-        if held in self._singles or held in self._suspects:
+        if held in self._singles or held in self._until_s:
             return True
-        if is_repeated_suspect(held):
-            until_s = self._until_s.setdefault(held, now_s + SEPARATION_S)
-            if self._singles and now_s < until_s:
-                return False
-            del self._until_s[held]
-            self._until_s[held] = now_s + SEPARATION_S
-            self._suspects.add(held)
-        elif held.job.attempts_max == 1:
-            if now_s < next(reversed(self._until_s.values()), now_s):
+        if _is_repeated_suspect(held):
+            return self._admit_suspect(held, now_s)
+        if held.job.attempts_max == 1:
+            if now_s < max(self._reserved_until_s, next(reversed(self._until_s.values()), now_s)):
                 return False
             self._singles.add(held)
+        return True
+
+    def _admit_suspect(self, held: HeldJob, now_s: float) -> bool:
+        turns = self._turn_s
+        for gone in list(takewhile(lambda job: turns[job] + FORGET_S < now_s, turns)):
+            del turns[gone]
+        if now_s < turns.setdefault(held.id, now_s + SEPARATION_S) and self._singles:
+            self._reserved_until_s = now_s + RETURN_S
+            return False
+        del turns[held.id]
+        self._reserved_until_s = -math.inf
+        self._until_s[held] = now_s + SEPARATION_S
         return True
 
     def forget(self, jobs: Iterable[HeldJob]) -> None:
@@ -121,11 +133,10 @@ class Separation:
         if self._singles or self._until_s:
             for held in jobs:
                 self._singles.discard(held)
-                self._suspects.discard(held)
                 self._until_s.pop(held, None)
 
 
-def is_repeated_suspect(held: HeldJob) -> bool:
+def _is_repeated_suspect(held: HeldJob) -> bool:
     """Tell whether so many runs of a job have crashed in a row that the next one may as well."""
     return attempts.crashes(held.job) >= REPEATED_CRASHES
 

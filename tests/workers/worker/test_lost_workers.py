@@ -295,6 +295,35 @@ async def test_a_suspect_and_single_attempts_do_not_wait_for_each_other_for_long
             assert (await shop.starts.get())[0] == name
 
 
+@in_loop
+async def test_a_suspect_that_waits_for_a_single_attempt_is_not_shown_as_running(
+    cluster: LocalCluster,
+) -> None:
+    shop = Shop(cluster)
+    await shop.enqueue("single", attempts_max=1)
+    later = shop.store.places.queue("default").later
+    async with shop.store.client.watch(later, prefix=True) as watch, shop.doomed(3):
+        assert await shop.started() == [("single", 1, None)]
+        suspect = await shop.enqueue("twice", crashes=2, tries=2)
+        await anext(watch)
+        shop.go.set()
+        assert (await shop.store.wait(suspect)).attempt == 3
+
+
+def test_a_suspect_that_has_gone_elsewhere_keeps_no_single_attempt_out() -> None:
+    running, suspect, other = (
+        HeldJob(JobId("q", str(number)), None, Job("f", **options), 1)
+        for number, options in enumerate(({"attempts_max": 1}, {"crashes": 2}, {"attempts_max": 1}))
+    )
+    separation = isolation.Separation()
+    assert separation.admit(running, 0)
+    assert not separation.admit(suspect, 1)
+    assert not separation.admit(other, 2)
+    assert separation.admit(other, 1 + isolation.RETURN_S)
+    assert not separation.admit(suspect, isolation.SEPARATION_S)
+    assert separation.admit(suspect, 1 + isolation.SEPARATION_S)
+
+
 @pytest.mark.parametrize(
     ("attempt", "spared", "admitted"), [(4, 0, 40), (5, 0, 8), (5, 1, 1), (5, 9, 1)]
 )
