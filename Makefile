@@ -14,6 +14,8 @@ AT =
 CLOCK = $(if $(AT),.ci/at-time '$(AT)' )
 PYTEST = $(CLOCK)$(BIN)/python -m pytest $(PARALLEL)
 FULL_PYTEST = $(CLOCK)$(FULL_VENV)/bin/python -m pytest $(PARALLEL) --no-skips
+# The seed that shuffles the tests of `make test-all`; `default` draws one.
+ORDER = 1564669237
 TESTS =
 test coverage: TESTS = --quick
 # Tests start thousands of processes. Where this is set, as in most containers, each would compile
@@ -135,7 +137,7 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 ##@ More tests
 
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
-	$(FULL_PYTEST) --timeout 600 --durations 30 $(TESTS)
+	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
 
 coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
 	$(INSTALL) --group coverage
