@@ -77,16 +77,16 @@ async def test_a_build_outlasts_its_own_requests_that_time_out_behind_it(endpoin
 
 @in_loop
 async def test_thousands_of_sessions_and_many_clients_survive_with_one_thread(endpoints) -> None:
-    before = threading.active_count()
+    before = set(threading.enumerate())
     clients = [await aio.connect(endpoints) for _ in range(20)]
     await asyncio.gather(*(client.session(2 * TTL_MS) for client in clients * 150))
-    assert threading.active_count() <= before + 1
+    assert len(set(threading.enumerate()) - before) <= 1
     wait(2 * BLOCK_S)
     sessions = [session for client in clients for session in client._sessions]
     assert [session.lost.is_set() for session in sessions] == [False] * 3000
     assert {one.lease for one in sessions} <= set((await clients[0].leases()).leases)
     await asyncio.gather(*(client.close() for client in clients))
-    wait_for(lambda: threading.active_count() <= before, 10, lambda: "the thread goes on")
+    wait_for(lambda: set(threading.enumerate()) <= before, 10, lambda: "the thread goes on")
 
 
 @pytest.mark.parametrize(

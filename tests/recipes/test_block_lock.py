@@ -53,6 +53,7 @@ def client(endpoints: str) -> Iterator[Client]:
 
 
 def test_a_thread_enters_again_and_holds_it_until_the_outer_block_ends(client: Client) -> None:
+    before = set(client.leases().leases)
     with client.session() as session:
         with client.lock("again") as outer:
             with client.lock("again") as inner:
@@ -62,7 +63,7 @@ def test_a_thread_enters_again_and_holds_it_until_the_outer_block_ends(client: C
         assert outer.is_lost
         with blocking.Lock(client, "again").acquire(session) as hold:
             assert hold.token > outer.token
-    wait_for(lambda: not client.leases().leases, 60, lambda: "a lease was left")
+    wait_for(lambda: set(client.leases().leases) <= before, 60, lambda: "a lease was left")
 
 
 def test_tasks_exclude_each_other_and_their_parent(endpoints: str) -> None:

@@ -220,7 +220,7 @@ def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
         before = _alive()
         for _ in range(3):
             come_and_go()
-        assert _alive() == before
+        assert _alive().keys() <= before.keys()
     finally:
         gc.enable()
 
@@ -239,9 +239,8 @@ def test_a_zeromq_library_that_knows_no_tls_outlives_being_turned_away(
     context.term()
 
 
-def _alive() -> list[int]:
-    kept = gc.get_objects()
-    return [sum(type(one) is kind for one in kept) for kind in (Connection, ssl.SSLObject)]
+def _alive() -> dict[int, object]:
+    return {id(one): one for one in gc.get_objects() if type(one) in (Connection, ssl.SSLObject)}
 
 
 def _has_arrived(stream: network.socket) -> bool:

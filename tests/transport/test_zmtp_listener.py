@@ -86,8 +86,8 @@ def _deaf_and_full(node: ListeningNode) -> tuple[network.socket, bytes]:
     return deaf, route
 
 
-def _alive(kind: type) -> int:
-    return sum(type(one) is kind for one in gc.get_objects())
+def _alive() -> dict[int, object]:
+    return {id(one): one for one in gc.get_objects() if type(one) in (Connection, Decoder)}
 
 
 def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
@@ -95,7 +95,7 @@ def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
 ) -> None:
     gc.collect()
     node.turn(0)
-    before = _alive(Connection), _alive(Decoder), open_files()
+    before, files = _alive(), open_files()
     gc.disable()
     try:
         for number in range(150):
@@ -105,8 +105,7 @@ def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
                 if number % 3 == 2:
                     visitor.sendall(ready(b"DEALER") + _message(b"hello")[:-2])
                 node.turn(1)
-        node.settle(lambda: open_files() <= before[2])
-        assert (_alive(Connection), _alive(Decoder)) == before[:2]
+        node.settle(lambda: open_files() <= files and _alive().keys() <= before.keys())
     finally:
         gc.enable()
 

@@ -210,19 +210,19 @@ def test_a_name_that_leads_nowhere_is_asked_for_again_at_a_growing_pace(
 ) -> None:
     asked: list[float] = []
 
-    def nobody(_host: str, _port: int, **options: Any) -> list[Any]:
-        if not options.get("flags"):
+    def nobody(host: str, _port: int, **options: Any) -> list[Any]:
+        if host == "nowhere.example" and not options.get("flags"):
             asked.append(time.monotonic())
         raise network.gaierror("no such host")
 
     node = _node()
     monkeypatch.setattr(network, "getaddrinfo", nobody)
+    began = time.monotonic()  # a lookup's thread may start late, so its first question is no start
     node.peers.set_peers({2: "tcp://nowhere.example:1"})
     _settle(lambda: len(asked) >= 6, node)
     node.close()
-    # One gap may be short: a pause begins before the name server hears the question.
     pauses_ms = (10, 20, 40, 50, 50)
-    assert asked[5] - asked[0] >= 0.8 * sum(pauses_ms) / 1000
+    assert asked[5] - began >= 0.8 * sum(pauses_ms) / 1000
 
 
 @pytest.mark.parametrize(

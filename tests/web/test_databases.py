@@ -92,6 +92,7 @@ def test_transactions_that_commit_in_reverse_order_both_arrive(shop):
 
 @pytest.mark.parametrize("shop", KINDS, indirect=True)
 def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
+    before = set(threading.enumerate())
     relays = [Relay(shop.outbox, shop.url, every_s=0.001) for _ in range(2)]
     with relays[0], relays[1], closing(shop.relay._connect()) as connection:
         for order in range(30):
@@ -100,7 +101,7 @@ def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
             pending.enqueue()
         wait_for(lambda: not shop.relay.waiting(), 60, str)
     assert shop.orders() == list(range(30))
-    assert "outbox relay" not in [each.name for each in threading.enumerate()]
+    assert "outbox relay" not in [each.name for each in set(threading.enumerate()) - before]
 
 
 @pytest.mark.parametrize("shop", ["postgresql"], indirect=True)

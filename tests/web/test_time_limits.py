@@ -99,8 +99,8 @@ def proxy(kind, server, shop):
         yield made
 
 
-def has_database_threads():
-    return "outbox database" in [each.name for each in threading.enumerate()]
+def database_threads():
+    return {each for each in threading.enumerate() if each.name == "outbox database"}
 
 
 @pytest.mark.parametrize(
@@ -108,6 +108,7 @@ def has_database_threads():
     [("postgresql", ""), ("postgresql", "+psycopg"), ("postgresql", "+asyncpg"), ("mysql", "")],
 )
 def test_it_gives_a_silent_connection_up_and_says_so(shop, proxy, driver, caplog):
+    before = database_threads()
     shop.order("before")
     url = proxy.url.replace("://", f"{driver}://")
     with Relay(shop.outbox, url, every=0.05, timeout=1) as relay:
@@ -119,7 +120,7 @@ def test_it_gives_a_silent_connection_up_and_says_so(shop, proxy, driver, caplog
         wait_for(lambda: relay.relayed == 2, 60, lambda: caplog.text)
     assert shop.orders() == ["before", "after"]
     assert "has not answered for 1 s; the relay connects again" in caplog.text
-    wait_for(lambda: not has_database_threads(), 30, lambda: "a thread is left")
+    wait_for(lambda: database_threads() <= before, 30, lambda: "a thread is left")
 
 
 @pytest.mark.parametrize("kind", ["postgresql"])

@@ -107,7 +107,7 @@ def test_a_fault_of_a_page_is_an_answer_and_is_seen(
 
 
 def test_half_requests_do_not_keep_others_out_for_long(served: HttpServer) -> None:
-    address = host_and_port(served.address)
+    address, before = host_and_port(served.address), set(threading.enumerate())
     halves = [
         socket.create_connection(address, PATIENCE_S) for _ in range(2 * server.CONNECTIONS_MAX)
     ]
@@ -116,7 +116,7 @@ def test_half_requests_do_not_keep_others_out_for_long(served: HttpServer) -> No
             half.sendall(b"GET /echo")
         with ask(served, "GET", "/echo") as response:
             assert response.status == 200
-        assert threading.active_count() < 2 * server.CONNECTIONS_MAX
+        assert len(set(threading.enumerate()) - before) < 2 * server.CONNECTIONS_MAX
     finally:
         for half in halves:
             half.close()

@@ -58,11 +58,11 @@ def test_jobs_run_on_the_thread_of_the_test_and_may_use_loops_of_their_own(shop:
             where.append(threading.get_ident())
 
         asyncio.run(look())
-        return threading.active_count()
+        return len(set(threading.enumerate()) - before)
 
-    before = threading.active_count()
+    before = set(threading.enumerate())
     with Kit(shop.app):
-        assert here.enqueue().result() == before
+        assert here.enqueue().result() == 0
     assert where == [threading.get_ident()]
 
 
