@@ -31,6 +31,7 @@ HOUR_MS = 3_600_000
 
 RUNS = (
     Run("backup_drill --restores 3", "3 of 3 restores have the hash", {"ROUNDS": 1}),
+    Run("pipeline_sizes --share 0.002", "chain 2 # s results 20 # s .* beside-waiting 2 # s"),
     Run("board_latency --readers 2 --changes 3", '"last_p99_ms": #'),
     Run(
         "bursts claims --scale 0.01 --base-port PORT", r"is revoked \| # s \| # s \| 0",

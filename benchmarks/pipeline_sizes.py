@@ -1,0 +1,104 @@
+"""What large pipelines cost: many stages, many results, and many stages that wait.
+
+Store, steward and worker are the real ones, in one process and in virtual time. So the figures are
+processor time, without Raft, disk and sockets. Each load checks what it has computed.
+"""
+
+import time
+from collections.abc import Callable
+
+import click
+
+from coord.workers import App, Kit, PipelineBuilder, Signal
+
+app = App()
+
+
+@app.job
+def step(number: int) -> int:
+    """Return its argument."""
+    return number
+
+
+@app.job
+def numbers(count: int) -> list[int]:
+    """Return the items of a fan-out."""
+    return list(range(count))
+
+
+@app.job
+def are_in_order(records: list[int]) -> int:
+    """Return how many records there are; -1 if one is out of its place."""
+    return len(records) if records == list(range(len(records))) else -1
+
+
+def run(kit: Kit, builder: PipelineBuilder, expected: int) -> float:
+    """Return the processor seconds of a pipeline, whose stage "last" must give a result."""
+    began_s = time.process_time()
+    made = app.pipelines.start(builder.build())
+    kit.run()
+    took_s = time.process_time() - began_s
+    if (found := list(app.pipelines.results(made, "last"))) != [expected]:
+        raise click.ClickException(f"{builder.build().name} gave {found}, not {expected}")
+    return took_s
+
+
+def wide(kit: Kit, size: int) -> float:
+    """Run stages side by side, and one after them."""
+    builder = PipelineBuilder("wide")
+    first = [builder.stage(step, f"s{number}")(number) for number in range(size - 1)]
+    builder.stage(step, "last", after=first)(size)
+    return run(kit, builder, size)
+
+
+def chain(kit: Kit, size: int) -> float:
+    """Run stages one after another."""
+    builder = PipelineBuilder("chain")
+    before = builder.stage(step, "first")(0)
+    for number in range(2, size):
+        before = builder.stage(step, f"s{number}", after=[before])(number)
+    builder.stage(step, "last", after=[before])(size)
+    return run(kit, builder, size)
+
+
+def results(kit: Kit, size: int) -> float:
+    """Run a job for each record, and one that takes all their results."""
+    builder = PipelineBuilder("results")
+    records = builder.stage(step)(builder.stage(numbers)(size).each())
+    builder.stage(are_in_order, "last")(records.results())
+    return run(kit, builder, size)
+
+
+def beside_waiting(kit: Kit, size: int) -> float:
+    """Run a chain of 50 stages while the stages of another pipeline wait for a signal."""
+    if size:
+        builder = PipelineBuilder("waiting")
+        for number in range(size):
+            builder.stage(step, f"s{number}", gate=Signal("never"))(number)
+        app.pipelines.start(builder.build())
+        kit.run()
+    return chain(kit, 50)
+
+
+LOADS: dict[str, tuple[Callable[[Kit, int], float], tuple[int, ...]]] = {
+    "wide": (wide, (100, 1_000)),
+    "chain": (chain, (100, 1_000)),
+    "results": (results, (10_000, 100_000)),
+    "beside-waiting": (beside_waiting, (0, 1_000)),
+}
+
+
+@click.command()
+@click.argument("loads", nargs=-1, type=click.Choice(list(LOADS)))
+@click.option("--share", type=float, default=1.0, help="Size of the loads; 1.0 is full.")
+def main(loads: tuple[str, ...], share: float) -> None:
+    """Print the processor time of large pipelines, each at two sizes."""
+    for name in loads or LOADS:
+        load, sizes = LOADS[name]
+        for size in (max(2, round(each * share)) if each else 0 for each in sizes):
+            with Kit(app) as kit:
+                click.echo(f"{name:16}{size:>8,}{load(kit, size):>9.2f} s")
+
+
+if __name__ == "__main__":
+    main()
