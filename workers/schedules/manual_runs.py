@@ -178,7 +178,7 @@ async def run(
             times = await _only_interval(desk, schedule, firings, due, now)
             last = await _record_of(desk, known, firings, *times)
             rerun = Rerun(given, again, stage_names(removed), stage=stage)
-            if await _repair_running(site, known, last, rerun):
+            if await _repair_running(site, schedule, last, rerun):
                 return str(last.id)
             if last.id == known.standing:  # better advice than that to repeat its steps
                 _check_free(known, overlap=overlap)
@@ -215,21 +215,22 @@ async def run(
 
 
 async def _repair_running(
-    site: Site, known: ScheduleSnapshot, last: IntervalRecord, rerun: Rerun
+    site: Site, schedule: Schedule, last: IntervalRecord, rerun: Rerun
 ) -> bool:
     """Retry the failed jobs of a run whose other branches go on; return whether it has any."""
     if last.state not in ("waiting", "running") or isinstance(last.id, JobId):
         return False
-    if rerun.again or rerun.params or rerun.stage:
+    if not rerun.only_repairs or not await _fails(site, str(last.id)):
         return False
-    pipelines, definition = (
-        PipelineStore(site.client, site.places, site.timer),
-        known.schedule.pipeline,
-    )
-    if not await _fails(site, str(last.id)):
-        return False
-    await pipelines.retry(str(last.id), removed=rerun.removed, definition=definition)
+    await _retry(site, schedule, str(last.id), rerun.removed)
     return True
+
+
+async def _retry(
+    site: Site, schedule: Schedule, pipeline: str, removed: Collection[str] | None
+) -> None:
+    pipelines = PipelineStore(site.client, site.places, site.timer)
+    await pipelines.retry(pipeline, removed=removed, definition=schedule.pipeline)
 
 
 def _waits_for_itself(schedule: Schedule) -> bool:
@@ -349,6 +350,11 @@ class BackfillRequest:
         """Whether it is for only some due times of its period."""
         return self.failed or self.missing or self.outdated
 
+    @property
+    def only_repairs(self) -> bool:
+        """See `Rerun.only_repairs`."""
+        return Rerun(self.params, self.again, stage=self.stage).only_repairs
+
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
     """Return the two times of a request that includes `first` and `last`; today ends now."""
@@ -413,19 +419,47 @@ async def start_backfill(
     request: BackfillRequest,
     warn: Callable[[str], object] | None = None,
 ) -> list[int]:
-    """Store a backfill for the steward, and return its due times."""
-    key, user = desk.places.backfill(name), await user_of(desk.client)
+    """Store a backfill, repair the runs that have not ended, and return the due times of both."""
     warn = warn or partial(log.warning, "schedule %s: %s", name)
+    schedule = (await known_schedule(desk, name, request.revision)).schedule
+    # Found first, because the backfill may take a failed run up, and make it one of them.
+    failing = await _failing_runs(desk, schedule, request)
+    times = set(await _store_backfill(desk, name, request, warn))
+    for due, pipeline in failing.items():
+        if due in times:  # it has ended meanwhile
+            continue
+        about = f"the run of {iso(due, schedule.rule.zone)} has failed in part, and has not ended"
+        if not request.only_repairs:
+            warn(f"{about}, so it is left out; `coord pipeline retry {pipeline}` repairs it")
+            continue
+        try:
+            await _retry(site_of(desk), schedule, pipeline, request.removed)
+            times.add(due)
+        except Refused as error:
+            warn(f"{about}; {pipeline} is left out, because its repair is refused: {error}")
+    return sorted(times)
+
+
+async def plan_backfill(
+    desk: EditContext, known: ScheduleSnapshot, request: BackfillRequest
+) -> list[int]:
+    """Return the due times that `start_backfill` would run or repair."""
+    times = await select_dues(desk, known, request)
+    failing = await _failing_runs(desk, known.schedule, request) if request.only_repairs else {}
+    return sorted({*times, *failing})
+
+
+async def _store_backfill(
+    desk: EditContext, name: str, request: BackfillRequest, warn: Callable[[str], object]
+) -> list[int]:
+    key, user = desk.places.backfill(name), await user_of(desk.client)
     for _ in range(TRIES_MAX):
         known = await known_schedule(desk, name, request.revision)
         if known.backfill is not None:
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
         times = await select_dues(desk, known, request)
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
-        left_out = await _failing_runs(desk, known.schedule, request)
         if not times:
-            for text in left_out:
-                warn(text)
             return []
         if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
             raise _invalid(
@@ -444,28 +478,24 @@ async def start_backfill(
             is_any_new = not all(each and (each.continues or each.stage) for each in times.values())
             if request.failed and is_any_new and known.schedule.pipeline is not None:
                 warn(starting_anew(again=request.again))
-            for text in left_out:
-                warn(text)
             return list(times)
     raise Contended
 
 
 async def _failing_runs(
     desk: EditContext, schedule: Schedule, request: BackfillRequest
-) -> list[str]:
-    """Return a warning for each run that `failed` leaves out only because it has not ended."""
+) -> dict[int, str]:
+    """Return the pipelines that `failed` selects although they have not ended, by due time."""
     if not request.failed or schedule.pipeline is None:
-        return []
-    site, found = site_of(desk), []
+        return {}
+    site = site_of(desk)
     last = last_runs(await read_firings(desk.client, desk.places, schedule.name))
     own = [it for due, it in last.items() if request.after_unix_ms < due <= request.until_unix_ms]
-    for each in await read_runs(site, schedule, own):
-        if not each.has_ended and not isinstance(each.id, JobId) and await _fails(site, each.id):
-            found.append(
-                f"the run of {iso(each.due_unix_ms, each.zone)} has failed in part, and is left "
-                f"out because it has not ended; `coord pipeline retry {each.id}` repairs it"
-            )
-    return found
+    return {
+        each.due_unix_ms: each.id
+        for each in await read_runs(site, schedule, own)
+        if not each.has_ended and not isinstance(each.id, JobId) and await _fails(site, each.id)
+    }
 
 
 async def _fails(site: Site, pipeline: str) -> bool:

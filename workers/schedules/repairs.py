@@ -64,6 +64,11 @@ class Rerun:
     inherits: bool = True
     stage: str = ""
 
+    @property
+    def only_repairs(self) -> bool:
+        """Whether retrying the failed jobs of a run is all that it asks for."""
+        return not (self.again or self.params or self.stage)
+
 
 class Repairs:
     """Makes the records for the intervals of one request."""

@@ -565,7 +565,7 @@ class ScheduleStore:
             stage=stage,
             outdated=outdated,
         )
-        times = await manual_runs.select_dues(self._desk, known, request)
+        times = await manual_runs.plan_backfill(self._desk, known, request)
         return tuple(local_time(due, zone) for due in times)
 
     @recorded("schedule", "backfill", is_rare=True)
@@ -598,7 +598,8 @@ class ScheduleStore:
             last: the last one, which is included; None for now.
             failed: only due times whose last run has failed, was cancelled or has expired. Each
                 gets the parameters that were given for that run, and then `params`. A pipeline
-                is continued; one that cannot be starts anew, which causes a warning.
+                is continued, also while its other branches run; one that has ended and cannot
+                be starts anew, which causes a warning.
             missing: only those that never had a run; together with `failed`, both kinds.
             max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
                 allows overlap.

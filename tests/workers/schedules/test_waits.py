@@ -313,7 +313,8 @@ def test_only_another_schedule_that_is_missing_gets_a_warning(kit, caplog) -> No
 
 
 @pytest.mark.parametrize("queue", ["default", "shut"])
-def test_a_backfill_names_a_run_that_goes_on_beside_its_failed_job(kit, queue) -> None:
+@pytest.mark.parametrize("by_backfill", [False, True])
+def test_a_run_that_goes_on_beside_its_failed_job_is_repaired(kit, queue, by_backfill) -> None:
     night = PipelineBuilder("night")
     night.calls("load", [work.call("load"), work.options(queue=queue).call("other")])
     night.stage(work, "pay", gate=Signal("go"))("pay")
@@ -324,12 +325,18 @@ def test_a_backfill_names_a_run_that_goes_on_beside_its_failed_job(kit, queue) -
     failed, healthy = app.schedules.runs("night")
     warnings: list[str] = []
     assert not app.schedules.start_backfill(
-        "night", "2026-01-01", failed=True, warn=warnings.append
+        "night", "2026-01-01", failed=True, again=True, warn=warnings.append
     )
     (warning,) = warnings
     assert f"`coord pipeline retry {failed.id}`" in warning
     assert healthy.id not in warning
     broken.clear()
-    assert app.schedules.run("night", due="2026-01-01") == failed.id
+    if by_backfill:
+        planned = app.schedules.plan_backfill("night", "2026-01-01", failed=True)
+        assert app.schedules.start_backfill("night", "2026-01-01", failed=True) == planned
+        assert [each.day for each in planned] == [1]
+    else:
+        assert app.schedules.run("night", due="2026-01-01") == failed.id
     kit.run()
     assert of("load") == ["02 03", "01 03"]
+    assert [each.id for each in app.schedules.runs("night")] == [failed.id, healthy.id]
