@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from typing import TypeAlias, cast
 
 from coord.transport.tls_faults import StreamFault, fault_of
-from coord.transport.tls_identity import common_name, is_for_members
+from coord.transport.tls_identity import common_name, is_for_members, is_for_pages
 from coord.transport.zmtp_wire import GREETING, refusal
 
 Buffer: TypeAlias = bytes | memoryview
@@ -30,6 +30,7 @@ _TLS_BEGINS = (21, 22)  # an alert, a handshake
 _ONLY_TLS = "this port speaks TLS: use tls:// instead of tcp://"
 _NO_TLS_THERE = "that port speaks no TLS: use tcp:// instead of tls://"
 _NOT_FOR_MEMBERS = "the certificate lacks the extended key usage serverAuth, which members have"
+_NO_MEMBER_THERE = "its certificate is for a page or a gateway, not for a member"
 
 
 class Incomplete(BlockingIOError):
@@ -63,8 +64,8 @@ class TlsStream:
             host: the host to which this side connects, with write events already enabled; None for
                 an incoming connection.
             admits_plain: whether an incoming connection may be without TLS.
-            members_only: whether an incoming connection needs a member certificate, if certificates
-                are required.
+            members_only: whether the other side needs a member certificate, if its certificate is
+                checked.
         """
         self._socket = inner
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -276,9 +277,14 @@ class TlsStream:
             StreamFault: it is not allowed to connect.
         """
         checked = self._tls.getpeercert()
-        if self._is_caller or not checked:
+        if not checked:
             return
-        if self._members_only and not is_for_members(self._tls.getpeercert(True) or b""):
+        is_unfit = self._members_only and not is_for_members(self._tls.getpeercert(True) or b"")
+        if self._is_caller:
+            if is_unfit or is_for_pages(checked):
+                raise StreamFault(_NO_MEMBER_THERE)
+            return
+        if is_unfit:
             self._tls.write(refusal(_NOT_FOR_MEMBERS))
             with contextlib.suppress(OSError):
                 self._push_all()

@@ -1,6 +1,7 @@
 """Creates TLS contexts from certificate files, and again when the files change."""
 
 import os
+import re
 import ssl
 import stat
 from collections.abc import Callable
@@ -9,11 +10,17 @@ from coord.transport.base import TransportError
 from coord.transport.settings import TlsFiles
 
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
+_CERTIFICATE = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]+-----END [A-Z0-9 ]+-----")
+FOLLOW_MS = 1_000.0
+"""How often the files are looked at while no connection begins."""
 _Stamp = tuple[tuple[int, ...] | None, ...]
 
 
 class TlsContext:
-    """The TLS context for new connections; existing ones keep theirs."""
+    """The TLS context for new connections.
+
+    Existing ones keep theirs, until `withdrawals` rises: their owner then ends them.
+    """
 
     def __init__(
         self,
@@ -36,6 +43,17 @@ class TlsContext:
         self._context: ssl.SSLContext | None = None
         self.fault = ""
         """Why the newest files are not used; empty if they are."""
+        self.withdrawals = 0
+        """How often an authority has been removed from the files."""
+        self._authorities: frozenset[bytes] = frozenset()
+        self._follow_at_ms = 0.0
+
+    def follow(self, now_ms: float) -> int:
+        """Read the files in use again if it is time and they have changed; return `withdrawals`."""
+        if now_ms >= self._follow_at_ms and self._authorities:
+            self._follow_at_ms = now_ms + FOLLOW_MS
+            self.current()
+        return self.withdrawals
 
     def for_server(
         self, prepare: Callable[[ssl.SSLContext], object] = lambda _context: None
@@ -73,8 +91,11 @@ class TlsContext:
         if self._context is None or stamp != self._stamp:
             self._stamp = stamp
             try:
+                authorities = _authorities_in(files.ca_file)
                 self._context = self._load(files)
                 self.fault = ""
+                self.withdrawals += _is_any_withdrawn(self._authorities, authorities)
+                self._authorities = authorities
             except TransportError as error:
                 if self._context is None:
                     raise
@@ -142,7 +163,6 @@ def _right_of_group(key_file: str) -> int:
 
 
 def _load_authorities(context: ssl.SSLContext, ca_file: str) -> None:
-    _mode_of(ca_file, "authorities")
     try:
         context.load_verify_locations(ca_file)
     except ssl.SSLError as error:
@@ -151,6 +171,31 @@ def _load_authorities(context: ssl.SSLContext, ca_file: str) -> None:
         ) from error
     except OSError as error:
         raise TransportError(f"cannot read the authorities {ca_file!r}: {error}") from error
+
+
+def _authorities_in(ca_file: str) -> frozenset[bytes]:
+    """Return the certificates in a file of authorities, each as PEM."""
+    if not ca_file:
+        return frozenset()
+    _mode_of(ca_file, "authorities")
+    try:
+        with open(ca_file, "rb") as file:
+            return frozenset(_CERTIFICATE.findall(file.read()))
+    except OSError as error:
+        raise TransportError(f"cannot read the authorities {ca_file!r}: {error}") from error
+
+
+def _is_any_withdrawn(before: frozenset[bytes], now: frozenset[bytes]) -> bool:
+    """Whether the key of an authority is no longer trusted; a renewed one keeps its key."""
+    if before <= now:
+        return False
+    from cryptography import x509  # slow to import, and seldom needed
+
+    try:
+        keys = [x509.load_pem_x509_certificate(pem).public_key() for pem in now]
+        return any(x509.load_pem_x509_certificate(pem).public_key() not in keys for pem in before)
+    except ValueError:
+        return True  # a form that only OpenSSL reads; new handshakes decide
 
 
 def _fault_in(*files: tuple[str, bytes]) -> str:

@@ -30,6 +30,8 @@ _ALERTS = {
 }
 """Messages for alerts of the other side, by the end of OpenSSL's names."""
 
+WITHDRAWN = "an authority was removed from the trusted ones, so the handshake must be repeated"
+
 
 class StreamFault(OSError):
     """The stream has failed; the text is the reason."""

@@ -32,6 +32,7 @@ from coord.transport.send_buffers import LARGE_BYTES, SendBuffers
 from coord.transport.settings import LinkSettings
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
 from coord.transport.tls_context import TlsContext
+from coord.transport.tls_faults import WITHDRAWN
 from coord.transport.tls_handshakes import PATIENCE, Handshakes
 from coord.transport.traffic import Traffic
 from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEnded, Interest
@@ -89,6 +90,7 @@ class Listener:
         self._settings = settings
         self._is_for_members = channel is Channel.PEER
         self._tls = self._new_tls(on_refused) if self._written.is_tls else None
+        self._withdrawals = 0  # of authorities, before the present connections began
         self._listening = listen(self._written)
         self._inode = inode_of(self._written)
         self.address = bound_address(self._listening, self._written)
@@ -268,8 +270,10 @@ class Listener:
         watch_room = self._poller.watch_room
         if self._tls is None or self._settings.tls is None:
             return stream, watch_room
+        context = self._tls.current()
+        self._end_distrusted(self._tls.withdrawals)
         secure = TlsStream(
-            stream, self._tls.current(), watch_room,
+            stream, context, watch_room,
             admits_plain=self._settings.tls.admits_plain, members_only=self._is_for_members,
         )  # fmt: skip
         return secure, secure.watch_room
@@ -362,6 +366,8 @@ class Listener:
                 self._accepts_from_ms = 0.0
             except OSError:
                 self._accepts_from_ms = now_ms + _ACCEPT_PAUSE_MS
+        if self._tls is not None:
+            self._end_distrusted(self._tls.follow(now_ms))
         handshake_ms = self._settings.handshake_ms
         for connection in list(self._connections.values()):
             if connection.is_silent(now_ms, handshake_ms):
@@ -372,6 +378,15 @@ class Listener:
                 if connection.is_silent(now_ms, handshake_ms):
                     is_stranger = not connection.is_ready
                     self._end(connection, _MUTE if is_stranger else "")
+
+    def _end_distrusted(self, withdrawals: int) -> None:
+        """End all connections if an authority was removed; those still trusted connect again."""
+        if withdrawals != self._withdrawals:
+            self._withdrawals = withdrawals
+            if self._connections:
+                self._strangers.report(WITHDRAWN, "all connections")
+            for connection in list(self._connections.values()):
+                self._end(connection)
 
     def _is_shaking(self, connection: Connection, now_ms: float) -> bool:
         """Whether a slow connection is still within the time limit of a TLS handshake."""

@@ -16,6 +16,7 @@ from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
 from coord.transport.tls_context import TlsContext
+from coord.transport.tls_faults import WITHDRAWN
 from coord.transport.tls_handshakes import PATIENCE
 from coord.transport.traffic import Traffic
 from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEnded, Interest
@@ -50,6 +51,7 @@ class Outgoing:
         on_round_trip: Callable[[float], None] = lambda _took_ms: None,
         on_fault: Callable[[str], None] = lambda _reason: None,
         traffic: Traffic | None = None,
+        members_only: bool = False,
     ) -> None:
         """Store the address; the first tend() starts to connect.
 
@@ -69,13 +71,15 @@ class Outgoing:
             on_fault: called when the other side refuses the connection for a new reason, or
                 violates the protocol. Not called if nobody listens there.
             traffic: counts the bytes.
+            members_only: whether the other side needs a member certificate.
 
         Raises:
             TransportError: invalid address, or TLS cannot be used.
         """
         self.address = address
         self._parsed = parse(address)
-        self._tls = tls
+        self._tls, self._members_only = tls, members_only
+        self._withdrawals = 0  # of authorities, before the present connection began
         if self._parsed.is_tls:
             tls.current()
         self._kind, self._welcome = kind, frozenset((welcome,))
@@ -166,6 +170,8 @@ class Outgoing:
         connection, settings = self._connection, self._settings
         if connection is None:
             self._connect(now_ms)
+        elif self._parsed.is_tls and self._tls.follow(now_ms) != self._withdrawals:
+            self._end(now_ms, WITHDRAWN)
         elif not self.is_up:
             patience = PATIENCE if connection.is_shaking else 1
             self.due_ms = connection.began_ms + patience * settings.handshake_ms
@@ -245,7 +251,9 @@ class Outgoing:
         if self._parsed.is_tls:
             # The form used in certificates.
             host = self._parsed.host.partition("%")[0].removesuffix(".")
-            spoken = TlsStream(stream, self._tls.current(), watch_room, host)
+            context = self._tls.current()
+            self._withdrawals = self._tls.withdrawals
+            spoken = TlsStream(stream, context, watch_room, host, members_only=self._members_only)
             watch_room = spoken.watch_room
         connection = Connection(
             stream=spoken,

@@ -151,6 +151,7 @@ class ZmtpPeers:
             on_round_trip=lambda took_ms: self._on_round_trip(peer, took_ms),
             on_fault=lambda reason: self._faults.report(f"cannot connect to it: {reason}", address),
             traffic=self._sent,
+            members_only=settings.tls is not None and bool(settings.tls.ca_file),
         )
 
     def flush(self) -> None:

@@ -1,10 +1,12 @@
 """Reads the owner, purpose, issuer and validity of certificates."""
 
+import itertools
 from datetime import datetime
 from enum import StrEnum
 
 import attrs
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from coord.errors import ErrorCode, Misuse
@@ -16,6 +18,7 @@ class Kind(StrEnum):
     AUTHORITY = "authority"  #: signs others
     MEMBER = "member"  #: identifies a host, and is accepted by peer ports
     CLIENT = "client"  #: logs a user in
+    SERVER = "server"  #: only serves a page or a gateway
 
 
 @attrs.frozen
@@ -52,6 +55,21 @@ def read_certificate(pem: bytes) -> Certificate:
         raise Misuse("no certificate in PEM form", ErrorCode.INVALID_OPTION) from None
 
 
+def is_signed_by(pem: bytes, authorities: bytes) -> bool:
+    """Whether one of the authorities has signed a certificate of a chain; both are PEM."""
+    try:
+        chain, signers = map(x509.load_pem_x509_certificates, (pem, authorities))
+    except ValueError:
+        return False
+    for certificate, signer in itertools.product(chain, signers):
+        try:
+            certificate.verify_directly_issued_by(signer)
+        except (ValueError, TypeError, InvalidSignature):
+            continue
+        return True
+    return False
+
+
 def _name(name: x509.Name) -> str:
     """Return the most specific part of a name."""
     for kind in (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME):
@@ -71,7 +89,9 @@ def _kind(certificate: x509.Certificate) -> Kind:
         usages = extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
         return Kind.MEMBER  # valid for all purposes
-    return Kind.MEMBER if ExtendedKeyUsageOID.SERVER_AUTH in usages else Kind.CLIENT
+    if ExtendedKeyUsageOID.SERVER_AUTH not in usages:
+        return Kind.CLIENT
+    return Kind.MEMBER if ExtendedKeyUsageOID.CLIENT_AUTH in usages else Kind.SERVER
 
 
 def _hosts(certificate: x509.Certificate) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Creates certificates for an authority, members and users.
+"""Creates certificates for an authority, members, users and pages.
 
 All values are PEM. Keys use the curve P-256, in PKCS #8 without a password, which every TLS library
 accepts. A renewed certificate keeps its key, so that both files match at any time during the
@@ -21,6 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from coord.certificates.certificate import Kind, read_certificate
 from coord.certificates.hosts import as_san
 from coord.errors import ErrorCode, Misuse
+from coord.transport.tls_identity import SERVER_TITLE
 
 BACKDATED = timedelta(hours=1)
 """Certificates are valid from this long before their creation, because other clocks may be behind.
@@ -31,6 +32,7 @@ _ORGANIZATION = "coord"
 _USAGES = {
     Kind.MEMBER: (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
     Kind.CLIENT: (ExtendedKeyUsageOID.CLIENT_AUTH,),
+    Kind.SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),
 }
 
 
@@ -73,17 +75,22 @@ def issue_member(
     Raises:
         Misuse: the authority has expired or is invalid, or a name or host is not allowed.
     """
-    key = generate_private_key(SECP256R1())
     subject = _name((NameOID.ORGANIZATIONAL_UNIT_NAME, name))
-    return _issue(
-        authority=authority,
-        subject=subject,
-        kind=Kind.MEMBER,
-        hosts=hosts,
-        key=key,
-        now=now,
-        days=days,
-    )
+    return _issue(authority, subject, Kind.MEMBER, hosts, now, days)
+
+
+def issue_server(
+    authority: Pair, name: str, hosts: Iterable[str], now: datetime, days: int
+) -> Pair:
+    """Create a certificate that only serves a page or a gateway at the given hosts.
+
+    It opens no connection, and neither members nor clients take its holder for a member.
+
+    Raises:
+        Misuse: as in issue_member.
+    """
+    subject = _name((NameOID.ORGANIZATIONAL_UNIT_NAME, name), (NameOID.TITLE, SERVER_TITLE))
+    return _issue(authority, subject, Kind.SERVER, hosts, now, days)
 
 
 def issue_client(authority: Pair, user: str, now: datetime, days: int) -> Pair:
@@ -92,17 +99,7 @@ def issue_client(authority: Pair, user: str, now: datetime, days: int) -> Pair:
     Raises:
         Misuse: as in issue_member.
     """
-    key = generate_private_key(SECP256R1())
-    subject = _name((NameOID.COMMON_NAME, user))
-    return _issue(
-        authority=authority,
-        subject=subject,
-        kind=Kind.CLIENT,
-        hosts=(),
-        key=key,
-        now=now,
-        days=days,
-    )
+    return _issue(authority, _name((NameOID.COMMON_NAME, user)), Kind.CLIENT, (), now, days)
 
 
 def self_signed(name: str, hosts: Iterable[str], now: datetime, days: int) -> Pair:
@@ -141,10 +138,10 @@ def _issue(
     subject: x509.Name,
     kind: Kind,
     hosts: Iterable[str],
-    key: EllipticCurvePrivateKey,
     now: datetime,
     days: int,
 ) -> Pair:
+    key = generate_private_key(SECP256R1())
     signer, signer_key = _load(authority)
     ends = _within(authority, now, now + timedelta(days=days))
     builder = _builder(subject, signer.subject, signer_key, now, ends, key)

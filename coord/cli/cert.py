@@ -83,29 +83,40 @@ def init(path: Path, days: int, force: bool) -> None:
     "--host",
     "hosts",
     multiple=True,
-    help="Host name or IP address of a member; may be repeated. localhost is always "
+    help="Host name or IP address of a member or server; may be repeated. localhost is always "
     "included. Default: NAME.",
 )
 @click.option("--client", is_flag=True, help="Issue a client certificate for the user NAME.")
+@click.option(
+    "--server", is_flag=True, help="Issue a certificate that only serves a console or a gateway."
+)
 @_folder
 @_days(DAYS)
 @_force
 def issue(
-    name: str, hosts: tuple[str, ...], client: bool, path: Path, days: int, force: bool
+    name: str,
+    hosts: tuple[str, ...],
+    client: bool,
+    server: bool,
+    path: Path,
+    days: int,
+    force: bool,
 ) -> None:
     """Issue a certificate signed by the authority in the folder.
 
     A member certificate is valid for the given hosts, and lets members connect to each other;
-    several members may share one. A client certificate logs its user in, and is not accepted on the
-    ports between members.
+    several members may share one. Whoever has its key can read and change all data. A client
+    certificate logs its user in, and a server certificate serves a console or a gateway. Neither
+    can act as a member.
 
     \b
     Example:
         coord cert issue n1 --host 10.0.0.1 --host n1.example.org
         coord cert issue ann --client --days 30
+        coord cert issue console --server --host console.example.org
     """
     from coord.certificates.folder import AUTHORITY, CertificateFolder, check_name
-    from coord.certificates.issuer import issue_client, issue_member
+    from coord.certificates.issuer import issue_client, issue_member, issue_server
 
     check_name(name)
     if name == AUTHORITY:
@@ -114,12 +125,15 @@ def issue(
         raise _misuse(
             "--client and --host are mutually exclusive: a client certificate has no host"
         )
+    if client and server:
+        raise _misuse("--client and --server are mutually exclusive: a certificate has one purpose")
     folder = CertificateFolder(path)
     authority = _authority(folder)
     if client:
         made = issue_client(authority, name, _now(), days)
     else:
-        made = issue_member(authority, name, _plain(hosts or (name,)), _now(), days)
+        issue_for = issue_server if server else issue_member
+        made = issue_for(authority, name, _plain(hosts or (name,)), _now(), days)
     folder.add(name, made, replace=force)
     _print_created(folder, name)
 
