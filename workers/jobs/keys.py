@@ -80,6 +80,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     stacks/NAME                the stacks of its jobs, written on request under its lease
     application/MODULE         the job functions of its last worker; see `functions`
     declared/KIND/NAME         a schedule, gate or limit as last declared; see `reconcile`
+    acknowledged/KIND/NAME/PROBLEM  a problem that somebody has seen      value: Acknowledgement
     steward/                   the election of the steward
     waker/                     the election of the worker that wakes durable functions
     schedule/, pipeline/, gate/  see `schedules`, `pipelines`, `gates` in `coord.workers`
@@ -396,6 +397,11 @@ class KeyLayout:
     def events(self) -> bytes:
         """The prefix of the event log, oldest first."""
         return self.logs + b"event/"
+
+    @property
+    def acknowledgements(self) -> bytes:
+        """The prefix of the problems that people have acknowledged."""
+        return self.space + b"acknowledged/"
 
     @property
     def subscriptions(self) -> bytes:

@@ -19,6 +19,7 @@ def deleting(at: ScheduleKeys, name: str) -> list[TxnOp]:
         at.seen(name),
         at.backfill(name),
         at.missed_deadline(name),
+        at.missed_due(name),
     )
     folders: tuple[bytes, ...] = (at.history(name), at.firings(name), at.space.run_outcomes(name))
     folders += (at.space.openings(name), at.space.day_signals(name))

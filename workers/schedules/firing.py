@@ -208,8 +208,20 @@ def take(
         compare += (each for each in move.compare if each not in compare)
         steps += move.ops
     steps += _trim_history(places, schedule, state) if plan.fires else []
+    steps += _note_miss(places, known, plan)
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return Move(tuple(compare), tuple(steps)), state
+
+
+def _note_miss(places: ScheduleKeys, known: ScheduleSnapshot, plan: Plan) -> list[TxnOp]:
+    """Record that a step misses the latest due time. Later, a pause would look the same."""
+    state = plan.state
+    if plan.fires or state.missed == (known.state or state).missed:
+        return []
+    due = previous_due(known.schedule.rule, state.settled_unix_ms + 1)
+    if due is None or due == state.last_skipped_unix_ms or is_owed(state, due):
+        return []
+    return [ops.put(places.missed_due(known.schedule.name), encode(Interval(due, Cause.DUE)))]
 
 
 def skip_events(

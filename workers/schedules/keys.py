@@ -8,6 +8,7 @@ schedule/fired/NAME/N/ID     its last jobs, N is their number            value: 
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
+schedule/missed/NAME         the last due time missed while it was the latest   value: Interval
 receipt/@schedule/NAME/...   the idempotency key of a request, under a lease
 receipt/@schedule/NAME/request.ID   a run for the steward to start       value: RunRequest
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
@@ -72,6 +73,15 @@ class ScheduleKeys:
     def missed_deadlines(self) -> bytes:
         """The prefix of the last missed deadline of each schedule."""
         return self.space.schedules + b"late/"
+
+    @property
+    def missed_dues(self) -> bytes:
+        """The prefix of the due time that each schedule has last missed as its latest one."""
+        return self.space.schedules + b"missed/"
+
+    def missed_due(self, name: str) -> bytes:
+        """Return the key of that due time of one schedule."""
+        return self.missed_dues + name.encode()
 
     def receipts_of(self, name: str) -> bytes:
         """Return the prefix of the idempotency keys of one schedule."""
