@@ -12,6 +12,7 @@ import click
 from coord.cli.exits import ExitCode
 from coord.cli.gateway_process import gateway_beside
 from coord.cli.node_options import tls_options, tuning_options
+from coord.cli.option_help import OlderOption
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
@@ -77,12 +78,14 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
 )
 @click.option(
     "--open-join",
+    cls=OlderOption,
     is_flag=True,
     help="Admit any new member although log-ins are required. Otherwise it needs a peer "
     "certificate, or `coord member add`.",
 )
 @click.option(
     "--unsafe-no-limits",
+    cls=OlderOption,
     is_flag=True,
     help="Refuse neither growth nor costly requests, even if memory runs out. Set it on all "
     "members.",

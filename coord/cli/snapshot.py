@@ -23,6 +23,7 @@ from coord.cli.backup_source import (
     restore_point,
 )
 from coord.cli.connection import with_client
+from coord.cli.option_help import OlderOption
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.snapshot_file import (
     is_standard_output,
@@ -146,6 +147,7 @@ def status(file: Path, form: Format) -> None:
 )
 @click.option(
     "--bump-revision",
+    cls=OlderOption,
     type=click.IntRange(1, 2**53),
     help="Start exactly this far above the saved revision, instead of at a revision taken from "
     "the clock. After an earlier restore, revisions can then go back.",

@@ -12,7 +12,7 @@ from coord.cli.jobs.gate_condition import condition_of, condition_options
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.known_names import known_option, warn_unknown
 from coord.cli.jobs.redraw import shown, watch_option
-from coord.cli.option_help import CommonFirstCommand
+from coord.cli.option_help import CommonFirstCommand, OlderOption
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.workers.app.json_form import as_json
@@ -55,6 +55,7 @@ def gate() -> None:
 )
 @click.option(
     "--hold-returned",
+    cls=OlderOption,
     is_flag=True,
     help="With --rearm empty: retries and other returned jobs wait for the next batch.",
 )

@@ -9,6 +9,7 @@ import click
 from coord.aliases import unit_of
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_options import split_pairs
+from coord.cli.option_help import RenamedOption
 from coord.errors import Misuse
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.options import OPTIONS, JobOptions
@@ -108,7 +109,9 @@ def _flags(name: str) -> list[Callable[[Any], Any]]:
         settings = {"metavar": "NAME"}
     else:
         settings = {"type": kind, "callback": _checked}
-    return [click.option(*row.flags, name, help=f"{row.help} {note}", **settings)]
+    return [
+        click.option(*row.flags, name, cls=RenamedOption, help=f"{row.help} {note}", **settings)
+    ]
 
 
 def _pairs(context: click.Context, flag: click.Parameter, pairs: tuple[str, ...]) -> object:

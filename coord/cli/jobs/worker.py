@@ -1,6 +1,7 @@
 """`coord worker`: run, list, inspect, drain and stop workers."""
 
 import asyncio
+import copy
 from collections.abc import Sequence
 from typing import Any
 
@@ -74,7 +75,7 @@ async def list_(store: JobStore, form: Format) -> None:
             click.echo(each.worker.name)
 
 
-@worker.command(name="inspect")
+@worker.command(name="show")
 @click.argument("name")
 @click.option(
     "--stacks", is_flag=True, help="Print the current stack traces of its child processes."
@@ -99,7 +100,9 @@ async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> Non
         click.echo(dump)
 
 
-worker.add_command(inspect, "show")
+_former = copy.copy(inspect)
+_former.name, _former.hidden = "inspect", True
+worker.add_command(_former)
 
 
 def _telling(order: WorkerCommand) -> Any:

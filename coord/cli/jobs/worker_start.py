@@ -27,6 +27,7 @@ from coord.cli.jobs.init_process import stay_as_init
 from coord.cli.jobs.relay_process import RelayProcess
 from coord.cli.jobs.reload import call_on_change, times
 from coord.cli.jobs.until_empty import end_when_empty
+from coord.cli.option_help import OlderOption
 from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.channel import allow_many_connections
@@ -261,6 +262,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 )
 @click.option(
     "--stop-at-lease-end",
+    cls=OlderOption,
     is_flag=True,
     help="Kill running jobs once the cluster has not answered for --ttl; else they go on.",
 )

@@ -11,6 +11,7 @@ import click
 import pytest
 
 from coord.cli.main import main
+from coord.cli.option_help import OlderOption
 from coord.cli.processes import plan_nodes, serve_command
 from coord.cli.settings import ConfigurableCommand
 from coord.cli.settings_file import TABLES
@@ -95,7 +96,7 @@ def test_every_option_is_taken_from_variable_and_file_as_if_typed(
     monkeypatch.setenv(variable, text)
     assert parsed(command, *needed) == expected
     shown = command.get_help(click.Context(command, terminal_width=1000, max_content_width=1000))
-    assert f"[env var: {variable}" in shown
+    assert (f"[env var: {variable}" in shown) != isinstance(option, OlderOption)
 
 
 def made(*options: Any) -> ConfigurableCommand:
