@@ -15,12 +15,14 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
 
+from docs.site.commands import help_sections
 from docs.site.reference import reference_pages
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENTS = "docs/README.md"
 ESSENTIALS = "docs/essentials.md"
 API = "docs/api/README.md"
+COMMANDS = "docs/commands"
 MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
 _ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)\)", re.MULTILINE)
 _LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
@@ -43,6 +45,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
             path = _resolve(index, target)
             if path not in pages and path.startswith(within):
                 pages[path] = (ROOT / path).read_text()
+                if posixpath.dirname(path) == COMMANDS:
+                    pages[path] += help_sections(Path(path).stem)
                 below = reference if path == API else []
                 if path.endswith("/README.md") and not below:
                     below = entries(path, pages[path], posixpath.dirname(path))

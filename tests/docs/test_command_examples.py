@@ -1,4 +1,4 @@
-"""Each example of the command reference runs by itself, after what it presumes has been set up."""
+"""Each example in the help of a command runs by itself, after what it presumes has been set up."""
 
 import os
 import re
@@ -125,7 +125,7 @@ def test_examples_run_on_a_job_that_ends(line, kit, shell):
 @examples("job|queue|limit|quota|activity|pipeline explain")
 def test_examples_run_on_a_waiting_job(line, kit, shell):
     submit = "job submit send to=ann --queue mail"
-    shell("limit set queue.mail --rate 1 --per 3600", submit)
+    shell("limit set queue.mail --rate 1 --per 3600", "quota set queue.mail --max-jobs 9", submit)
     shell(line, job=shell(f"{submit} --delay 60" if "wake" in line else submit))
 
 

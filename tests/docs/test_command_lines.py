@@ -14,6 +14,7 @@ import click
 import pytest
 
 from coord.workers import App, Flow, State
+from docs.site.commands import commands
 from tests.docs.command_lines import CommandLines, command_lines, parse
 from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets
@@ -28,16 +29,21 @@ ONLY_PARSED = {
     r": (serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",
     r"^docs/commands/.*( follow |--follow|--watch|--count 0|--console|keep-alive \w)": "the same",
     r"^docs/commands/.*: (watch|top$|service register)": "the same",
+    r": demo index$": "the other examples of this command run the same code",
     r"://|--host |--endpoints|^docs/operations/tls.md: member": "it involves another machine",
     r"[ =]/": "it uses files outside the current folder",
 }
 """Patterns of `PAGE: LINE`, and why such lines do not run here."""
-LINES = {
-    path.relative_to(ROOT).as_posix(): on_page
+PAGES = {
+    path.relative_to(ROOT).as_posix(): path.read_text()
     for pattern in ("*.md", "benchmarks/*.md", "deploy/**/*.md", "docs/**/*.md", "examples/*.md")
     for path in sorted(ROOT.glob(pattern))
-    if path not in TUTORIALS and (on_page := command_lines(path.read_text()))
+    if path not in TUTORIALS
 }
+for words, command in commands():  # the examples in the help belong to the command's page
+    for example in re.findall(r"(?s)\x08\n(.*?)(?:\n\n|\Z)", command.help or ""):
+        PAGES[f"docs/commands/{words.split()[0]}.md"] += f"\n```\n{example}\n```\n"
+LINES = {name: on_page for name, text in PAGES.items() if (on_page := command_lines(text))}
 
 
 def runnable(name: str) -> list[str]:

@@ -1,16 +1,14 @@
-"""Every command teaches: help with an example, and a page that knows every option."""
+"""Every command teaches: its help has an example. The pages agree with the code."""
 
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
 import pytest
 
 from coord import recipes
-from coord.cli.access import ACCESS_PARAMETERS
-from coord.cli.main import main
 from coord.workers.jobs.states import TRANSITIONS
+from docs.site.commands import commands, help_sections
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
@@ -25,29 +23,7 @@ _LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)")
 _PAGE_PATH = re.compile(r"(?<![\w/])docs/[\w/-]+\.(?:md|txt)\b")
 
 
-def _commands() -> Iterator[tuple[str, click.Command]]:
-    context = click.Context(main)
-    for name in main.list_commands(context):
-        command = main.get_command(context, name)
-        assert command is not None
-        yield from _with_subcommands(name, command)
-
-
-def _with_subcommands(path: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
-    yield path, command
-    if isinstance(command, click.Group):
-        for name, child in sorted(command.commands.items()):
-            if not child.hidden:  # a former name
-                yield from _with_subcommands(f"{path} {name}", child)
-
-
-COMMANDS = dict(_commands())
-
-
-def _page(path: str) -> str:
-    page = PAGES / f"{path.split()[0]}.md"
-    assert page.exists(), f"no page docs/commands/{page.name}"
-    return page.read_text()
+COMMANDS = dict(commands())
 
 
 @pytest.mark.parametrize("path", COMMANDS)
@@ -58,24 +34,15 @@ def test_every_command_has_help_with_an_example(path: str) -> None:
     assert f"coord {path.split()[0]}" in example
 
 
-@pytest.mark.parametrize("path", COMMANDS)
-def test_every_command_has_a_page_that_names_every_option(path: str) -> None:
-    page = _page(path)
-    assert f"# coord {path}\n" in page
-    shared = (PAGES / "README.md").read_text()
-    for parameter in COMMANDS[path].params:
-        if isinstance(parameter, click.Option) and not parameter.hidden:
-            where = shared if parameter.name in ACCESS_PARAMETERS else page
-            for option in parameter.opts:
-                assert f"`{option}`" in where, f"docs/commands: {path} {option}"
+def test_every_command_has_a_page_that_is_listed() -> None:
+    listed = set(re.findall(r"(?m)^\| \[.*?\]\(([\w-]+)\.md\)", (PAGES / "README.md").read_text()))
+    pages = {page.stem for page in PAGES.glob("*.md")} - {"README"}
+    assert pages == listed == {path.split()[0] for path in COMMANDS}
 
 
-def test_every_page_is_of_a_command_and_is_listed() -> None:
-    listed = (PAGES / "README.md").read_text()
-    for page in PAGES.glob("*.md"):
-        if page.name != "README.md":
-            assert page.stem in COMMANDS
-            assert f"({page.name})" in listed
+def test_the_site_adds_the_help_of_subcommands_to_a_page() -> None:
+    assert "Usage: coord gate signal [OPTIONS] NAME SIGNAL" in help_sections("gate")
+    assert "coord gateway" not in help_sections("gate")
 
 
 @pytest.mark.parametrize("path", COMMANDS)

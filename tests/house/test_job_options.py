@@ -2,13 +2,10 @@
 
 import inspect
 import re
-from pathlib import Path
 
-import click
 import pytest
 
 from coord.aliases import alias_of
-from coord.cli.main import main
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.options import OPTIONS, STORED, JobOptions
 from coord.workers.pipelines.spec import JobTemplate
@@ -17,7 +14,6 @@ from tests.house.derived_spellings import derived_files, spellings, typed_dict
 
 TYPES = ROOT / "workers" / "jobs" / "option_types.py"
 PAGE = ROOT / "docs" / "jobs" / "jobs.md"
-COMMAND_PAGES = [ROOT / "docs" / "commands" / f"{name}.md" for name in ("job", "schedule")]
 
 
 def types_text() -> str:
@@ -41,39 +37,9 @@ def page_text() -> str:
     return re.sub(r"(?s)(?<=make api -->).*?(?=<!-- end)", table, PAGE.read_text())
 
 
-def command_page_text(path: Path) -> str:
-    """Return the page of a command group, with a row for each flag that the table has made."""
-    group = main.get_command(click.Context(main), path.stem)
-    assert isinstance(group, click.Group)
-    sections = re.split(r"(?m)^(?=## coord )", path.read_text())
-    for at, section in enumerate(sections[1:], 1):
-        command = group.get_command(click.Context(group), section.split()[3])
-        flags = [
-            each
-            for each in (command.params if command else ())
-            if isinstance(each, click.Option)
-            and each.name in OPTIONS
-            and str(each.help).startswith(OPTIONS[each.name].help)
-        ]
-        starts = tuple(f"| `{name}`" for each in flags for name in each.opts)
-        lines = section.splitlines(keepends=True)
-        if old := [number for number, line in enumerate(lines) if line.startswith(starts)]:
-            lines = [line for line in lines if not line.startswith(starts)]
-            lines[old[0] : old[0]] = map(flag_row, flags)
-            sections[at] = "".join(lines)
-    return "".join(sections)
-
-
-def flag_row(flag: click.Option) -> str:
-    text = re.sub("^Time", "Seconds", str(flag.help))
-    return f"| `{'`, `'.join(flag.opts)}` | {text} |\n"
-
-
 def test_the_types_and_the_docs_are_those_of_the_table() -> None:
     assert TYPES.read_text() == types_text(), "run `make api`"
     assert PAGE.read_text() == page_text(), "run `make api`"
-    for path in COMMAND_PAGES:
-        assert path.read_text() == command_page_text(path), "run `make api`"
     for path, text in derived_files().items():
         assert path.read_text() == text, "run `make api`"
 
@@ -92,5 +58,3 @@ def write_options() -> None:
     for path, text in derived_files().items():
         path.write_text(text)
     PAGE.write_text(page_text())
-    for path in COMMAND_PAGES:
-        path.write_text(command_page_text(path))
