@@ -5,6 +5,7 @@ JSON. So are the definition and the pages of jobs, unless arguments contain byte
 msgpack. The first byte distinguishes the two, as for jobs.
 """
 
+import re
 from enum import Enum
 from typing import Annotated, Any, ClassVar
 
@@ -203,7 +204,17 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
+class _Wrapped(msgspec.Struct, frozen=True):
+    """A repaired run, which 0.5.0 must not read: its retry would drop what the repair has noted."""
+
+    since: ClassVar[int] = 2
+    name: str
+    newer: Run
+
+
+_WRAPPED = re.compile(rb'\{"name":"[^"]*","newer":')
 _run_decoder = Decoder(Run)
+_wrapped_decoder = Decoder(_Wrapped)
 _pipeline_json = msgspec.json.Decoder(Pipeline)
 _pipeline_msgpack = msgspec.msgpack.Decoder(Pipeline)
 _calls_json = msgspec.json.Decoder(Calls)
@@ -212,12 +223,16 @@ _calls_msgpack = msgspec.msgpack.Decoder(Calls)
 
 def encode_run(run: Run) -> bytes:
     """Return a run as stored."""
-    return msgspec.json.encode(run)
+    has_notes = any(at.passes or at.changes or at.given_up for at in run.stages.values())
+    return msgspec.json.encode(_Wrapped(run.name, run) if has_notes or run.is_partial else run)
 
 
 def decode_run(value: bytes) -> Run | None:
     """Return a decoded run; None if the value is not one."""
-    return _run_decoder.decode(value)
+    if not _WRAPPED.match(value):
+        return _run_decoder.decode(value)
+    wrapped = _wrapped_decoder.decode(value)
+    return None if wrapped is None else wrapped.newer
 
 
 def encode(found: Pipeline | Calls) -> bytes:

@@ -12,7 +12,14 @@ from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import JobOutcome
 from coord.workers.jobs.states import State
 from coord.workers.jobs.unknown_fields import decode_as
-from coord.workers.pipelines.run import OptionChange, Run, StageRun, StageState
+from coord.workers.pipelines.run import (
+    OptionChange,
+    Run,
+    StageRun,
+    StageState,
+    decode_run,
+    encode_run,
+)
 from coord.workers.pipelines.spec import JobTemplate
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "repairs-level-2.json"
@@ -38,3 +45,17 @@ def test_stored_values_are_read_and_written_as_they_were(value) -> None:
     stored = json.loads(GOLDEN.read_text())[type(value).__name__]
     assert decode_as(json.dumps(stored).encode(), type(value)) == value
     assert json.loads(msgspec.json.encode(value)) == stored
+
+
+def test_a_repaired_run_is_stored_so_that_no_older_program_rewrites_it() -> None:
+    repaired, plain = VALUES[0], Run("night", {"load": StageRun(is_announced=True)}, 5)
+    stored = encode_run(repaired)
+    assert json.loads(stored) == {"name": "night", "newer": json.loads(GOLDEN.read_text())["Run"]}
+    assert decode_run(stored) == repaired
+    assert decode_as(stored, Run) is None
+    assert decode_as(encode_run(plain), Run) == plain
+
+
+def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
+    stored = encode_run(VALUES[0]).replace(b'"is_partial"', b'"later":1,"is_partial"')
+    assert json.loads(encode_run(decode_run(stored))) == json.loads(stored)
