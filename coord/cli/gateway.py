@@ -105,6 +105,7 @@ def gateway(
         if (error.name or "").partition(".")[0] not in MODULES:
             raise
         raise Misuse(EXTRA) from error
+    from coord.cli.page_certificate import reported
     from coord.client.event_loop import run
     from coord.transport.zmtp import raise_file_limit
 
@@ -133,13 +134,18 @@ def gateway(
         if parent_pid is not None:
             click.echo(address)
 
+    async def served() -> None:
+        # One that a member or another gateway has started is part of that.
+        async with reported("gateway", cert_file if parent_pid is None else None, endpoints):
+            await serve(settings, ready)
+
     raise_file_limit()
     gc.freeze()
     gc.set_threshold(_GC_THRESHOLD)
     with contextlib.ExitStack() as siblings:
         for _ in range(processes - 1):
             siblings.enter_context(kept_running([*_same_options(), "--sibling"]))
-        run(serve(settings, ready))
+        run(served())
 
 
 def _named_password(text: str) -> tuple[str, str]:

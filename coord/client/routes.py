@@ -599,9 +599,8 @@ class Routes:
         if endpoint.owing_since_ms is None:
             endpoint.owing_since_ms = now_ms
         # If the greeting cannot be queued, it is repeated like a lost one.
-        self._wire.send(
-            endpoint.address, client_frames.encode(Hello(PROTOCOL_VERSION, self._cluster))
-        )
+        hello = Hello(PROTOCOL_VERSION, self._cluster, self._settings.exposed_page)
+        self._wire.send(endpoint.address, client_frames.encode(hello))
 
 
 def _is_past(since_ms: float | None, for_ms: float, now_ms: float) -> bool:

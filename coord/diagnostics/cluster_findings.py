@@ -16,7 +16,13 @@ from coord.diagnostics.network_findings import is_cut_off, misses_leader, networ
 from coord.durations import span_text
 from coord.protocol import backup_position
 from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
-from coord.protocol.member_warnings import MEMORY_ALARM, is_held_up, lacks_cpu, member_warnings
+from coord.protocol.member_warnings import (
+    EXPOSED_PAGE,
+    MEMORY_ALARM,
+    is_held_up,
+    lacks_cpu,
+    member_warnings,
+)
 from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION
 
@@ -61,6 +67,8 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     yield from _contents(ours, facts)
     yield from _disks(ours)
     yield from _backup(ours)
+    for page in sorted({page for status in ours for page in status.exposed_pages}):
+        yield warning("certificates", f"{page}: {EXPOSED_PAGE}")
     yield from _clocks(facts.clocks)
     yield from _versions(ours, facts.listed)
     for status in ours:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import cast
 
 from coord.gateway.http2 import PREFACE
+from coord.gateway.trust import TrustedConnections
 
 _SNIFFED_BYTES = 3  # no request of HTTP/1 begins with "PRI"
 
@@ -17,20 +18,27 @@ HttpHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[N
 class OnePort:
     """Creates a protocol for each accepted connection."""
 
-    def __init__(self, new_http2: Callable[[], asyncio.Protocol], serve_http: HttpHandler) -> None:
+    def __init__(
+        self,
+        new_http2: Callable[[], asyncio.Protocol],
+        serve_http: HttpHandler,
+        trusted: TrustedConnections | None = None,
+    ) -> None:
         """Begin.
 
         Args:
             new_http2: creates the protocol for an HTTP/2 connection.
             serve_http: serves connections of HTTP/1.
+            trusted: is told each connection, if certificates are required.
         """
+        self._trusted = trusted
         self._new_http2 = new_http2
         self._serve_http = serve_http
         self._tasks: set[asyncio.Future[None]] = set()
 
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol for a new connection."""
-        return _ProtocolSniffer(self)
+        return _ProtocolSniffer(self, self._trusted.accept() if self._trusted else None)
 
     def welcome(self, transport: asyncio.Transport, head: bytes) -> None:
         """Serve a connection that began with `head`."""
@@ -59,13 +67,16 @@ class OnePort:
 class _ProtocolSniffer(asyncio.Protocol):
     """A connection whose protocol is not known yet."""
 
-    def __init__(self, port: OnePort) -> None:
+    def __init__(self, port: OnePort, on_made: Callable[[asyncio.Transport], None] | None) -> None:
+        self._on_made = on_made
         self._port = port
         self._head = b""
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        if self._on_made is not None:
+            self._on_made(self._transport)
 
     def data_received(self, data: bytes) -> None:
         self._head += data

@@ -26,6 +26,7 @@ from coord.gateway.member import Member
 from coord.gateway.one_port import OnePort
 from coord.gateway.pages import PAGES
 from coord.gateway.services import calls
+from coord.gateway.trust import TrustedConnections
 from coord.transport.settings import TlsFiles
 from coord.transport.tls_context import TlsContext
 
@@ -99,12 +100,14 @@ async def _listening(settings: GatewaySettings, callers: Callers) -> AsyncIterat
     """Serve requests at the address; return the address with its port."""
     scheme = "http" if settings.tls is None else "https"
     served = calls(settings.urls, f"{scheme}://{settings.listen}")
-    context = None
+    context = trusted = None
     if settings.tls is not None:
-        context = TlsContext(settings.tls, listens=True).for_server(_offer_protocols)
+        tls = TlsContext(settings.tls, listens=True)
+        context = tls.for_server(_offer_protocols)
+        trusted = TrustedConnections(tls) if settings.tls.ca_file else None
     http = HttpServer(paths(served), PAGES, callers.find)
     grpc = GrpcServer(served, callers, http.stream)
-    one_port = OnePort(grpc.protocol, http.serve)
+    one_port = OnePort(grpc.protocol, http.serve, trusted)
     host, _, port = settings.listen.rpartition(":")
     loop = asyncio.get_running_loop()
     try:
@@ -130,10 +133,13 @@ async def _listening(settings: GatewaySettings, callers: Callers) -> AsyncIterat
             )
     except OSError as error:
         raise Unavailable(f"cannot listen at {settings.listen}: {error.strerror}") from error
+    following = asyncio.create_task(trusted.follow()) if trusted else None
     try:
         yield f"{host}:{server.sockets[0].getsockname()[1]}"
     finally:
         server.close()
+        if following is not None:
+            following.cancel()
         await asyncio.gather(grpc.close(_STOP_S), http.close(_STOP_S))
 
 

@@ -31,6 +31,9 @@ _RENEWALS = {LeaseKeepAlive}
 _NESTING = {Txn, ForEach}
 
 PROTOCOL_VERSION = 1
+PAGE_CHARACTERS_MAX = 300
+PAGE_NOTICE_MS = 30_000.0
+"""How often a Hello with `exposed_page` is repeated."""
 
 # --- client to node ---------------------------------------------------------------------------
 
@@ -40,6 +43,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
 
     version: int
     cluster: Id = 0
+    exposed_page: Annotated[str, Meta(max_length=PAGE_CHARACTERS_MAX)] = ""
+    """Names the sender, if it is a console or gateway that serves with a member's certificate."""
 
 
 class WriteFrame(msgspec.Struct, frozen=True, array_like=True, tag=2):

@@ -12,6 +12,10 @@ CPU_WAIT_SHARE = 0.5
 MORE_CPU = "raise its CPU limit, or move other work off its machine"
 _FORESIGHT_S = 86_400
 MEMORY_ALARM = "refuses writes that need more memory"
+EXPOSED_PAGE = (
+    "this is a member's certificate, so whoever takes its key can read and change all data; use "
+    "one from `coord cert issue NAME --server`"
+)
 MORE_FILES = "raise its limit of open files (LimitNOFILE of systemd, ulimit -n)"
 
 

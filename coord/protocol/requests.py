@@ -654,6 +654,8 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     """Up to when the slowest continuous backup has saved everything; 0: there is none."""
     backup_faults: int = 0
     """What the last checks of the continuous backups have found."""
+    exposed_pages: tuple[str, ...] = ()
+    """The consoles and gateways that say that they serve with a member's certificate."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):

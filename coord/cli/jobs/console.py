@@ -16,6 +16,7 @@ from coord.cli.console_process import check_installed
 from coord.cli.jobs.application import app_flag, load_for, places_for, space_option
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.own_store import warn_own_store
+from coord.cli.page_certificate import reported
 from coord.cli.recipes.connection import until_signalled
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
@@ -145,7 +146,7 @@ def console(
     async def served() -> None:
         context = server.tls_context(tls)
         listening = server.listen(listen, allow_remote=allow_remote)
-        async with Sessions(open_jobs) as sessions:
+        async with reported("console", cert_file, endpoints), Sessions(open_jobs) as sessions:
             await server.serve(
                 sessions, listening, names, context, application, base_path, decodes=decode
             )

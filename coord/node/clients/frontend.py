@@ -124,6 +124,7 @@ class Frontend:
             guard=guard,
             time=time,
             claims=self._claims,
+            exposed_pages=group.vitals.exposed_pages,
         )
         self.probes = Probes(consensus, applying)
 

@@ -64,4 +64,5 @@ def describe(
         machine=vitals.describe(now_ms),
         backup_unix_ms=vitals.backup_unix_ms,
         backup_faults=sum(each.faults for each in vitals.backup_checks),
+        exposed_pages=vitals.exposed_pages.recent(now_ms),
     )

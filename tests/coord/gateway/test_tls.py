@@ -2,16 +2,19 @@
 
 import http.client
 import json
+import shutil
 import socket
 import ssl
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import grpc
 import pytest
 from click.testing import CliRunner
 
+from coord.certificates.issuer import make_authority
 from coord.cli.gateway import gateway
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from tests.coord.gateway.api import Api, etcdserverpb
@@ -27,7 +30,7 @@ pytestmark = pytest.mark.integration
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with an authority, a server's certificate and a client's."""
     folder = tmp_path_factory.mktemp("certificates")
-    for words in ("init", "issue server --host 127.0.0.1", "issue ann --client"):
+    for words in ("init", "issue server --server --host 127.0.0.1", "issue ann --client"):
         command = [sys.executable, "-m", "coord.cli", "cert", *words.split()]
         subprocess.run(command, cwd=folder, check=True, capture_output=True)
     return folder / "coord-certs"
@@ -45,6 +48,7 @@ def tls_options(certificates: Path) -> list[str]:
 def test_only_who_shows_a_certificate_is_served_over_grpc_and_http(
     cluster: LocalProcesses, certificates: Path, tmp_path: Path
 ) -> None:
+    certificates = shutil.copytree(certificates, tmp_path / "changed")
     ca, cert, key = (certificates / name for name in ("ca.crt", "ann.crt", "ann.key"))
     own = grpc.ssl_channel_credentials(ca.read_bytes(), key.read_bytes(), cert.read_bytes())
     nobody = grpc.ssl_channel_credentials(ca.read_bytes())
@@ -67,6 +71,10 @@ def test_only_who_shows_a_certificate_is_served_over_grpc_and_http(
             with Http2Client(address, secure) as client:
                 client.ask(1, "/version", method="GET", content_type="")
                 assert client.answer(1)[0][":status"] == "200"
+                # Her connection ends with the trust in her authority.
+                ca.write_bytes(make_authority(datetime.now(UTC), 1).certificate)
+                while secure.recv(4096):
+                    pass
 
 
 def test_a_certificate_opens_the_connection_but_logs_in_only_named_users(

@@ -16,7 +16,7 @@ from tests.workers.console.served import serving
 
 def write(folder: Path, authority: issuer.Pair) -> list[str]:
     """Write a new certificate for this machine, and return the options for it."""
-    made = issuer.issue_member(authority, "console", ["127.0.0.1"], datetime.now(UTC), 9)
+    made = issuer.issue_server(authority, "console", ["127.0.0.1"], datetime.now(UTC), 9)
     certificate, key = folder / "console.crt", folder / "console.key"
     key.touch(mode=0o600)
     key.write_bytes(made.key)
