@@ -116,8 +116,9 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
 
 def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
     """Tell whether 0.4.0 left out a permission, so that its roles are recognized without it."""
-    records = (record_key(KeyLayout(space), kind) for kind in ("limit", "schedule"))
-    return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(tuple(records))
+    at = KeyLayout(space)
+    newer = (record_key(at, "limit"), record_key(at, "schedule"), at.acknowledgements)
+    return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer)
 
 
 def _check_no(queues: Sequence[str]) -> None:
@@ -166,8 +167,10 @@ def _editing(at: KeyLayout, pattern: str) -> Iterator[Permission]:
     declared = record_key(at, "schedule", name)
     for key in (keys.spec(name), keys.state(name), keys.backfill(name), declared):
         yield permission("write", key, prefix=is_prefix)
-    receipts = keys.receipts + name.encode() + (b"" if is_prefix else b"/")
-    yield permission("write", receipts, prefix=True)
+    for folder in (keys.receipts, at.acknowledgements + b"schedule/"):
+        yield permission(
+            "write", folder + name.encode() + (b"" if is_prefix else b"/"), prefix=True
+        )
     history = keys.histories + name.encode() if is_prefix else keys.history(name)
     yield _matching(history, b"*/" if is_prefix else b"")  # it appends edits, and changes none
 

@@ -2,7 +2,7 @@
 
 from enum import Enum
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 
 class Severity(Enum):
@@ -22,12 +22,23 @@ class Finding:
         about: what it is about: "member n1", "queue mail".
         text: the finding as text, without user data.
         detail: more text, which may contain user data; "" for none.
+        problem: its kind, such as "dead", by which alerts and acknowledgements know it; "" for one
+            that cannot be acknowledged.
+        extent: numbers that grow when the problem gets worse or happens again.
+        acknowledged_by: who has acknowledged it, which has made it a note; "" for nobody.
     """
 
     severity: Severity
     about: str
     text: str
     detail: str = ""
+    problem: str = ""
+    extent: tuple[int, ...] = ()
+    acknowledged_by: str = ""
+
+    def named(self, problem: str, *extent: int) -> "Finding":
+        """Return this finding with its kind and extent."""
+        return evolve(self, problem=problem, extent=extent)
 
 
 def error(about: str, text: str, detail: str = "") -> Finding:

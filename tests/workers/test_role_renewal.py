@@ -45,7 +45,7 @@ def test_a_role_of_0_4_gets_the_recipe_that_made_it_and_loses_nothing(name: str)
     words[2:2] = [] if "--space" in words else ["--space", "coord/"]
     assert shlex.split(found.after.recipe.options) == words
     assert found.removed == []
-    assert all(b"/declared/" in each.key for each in found.added)
+    assert {each.key.split(b"/")[1] for each in found.added} <= {b"declared", b"acknowledged"}
     assert len(found.after.recipe.granted) == (name == "extended")
     assert renewal(found.after, SPACES).standing is Standing.CURRENT
 
