@@ -53,6 +53,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.transitions import NO_MOVE, Move
 
 EXPLAINED_JOBS_MAX = 1_000  # waiting jobs that are read only to show an exact count
+STILL_FILLING = "it waits for the remaining jobs of a stage or of enqueue_many"
 
 # --- evaluating -----------------------------------------------------------------------------------
 
@@ -349,7 +350,7 @@ async def explain(
     if gate.rearm == "empty" and reading.verdict.holds:
         with if_permitted():
             if (await read_filling(client, places.space, gate.queue)).is_busy:
-                warnings.append("it waits for the remaining jobs of a stage or of enqueue_many")
+                warnings.append(STILL_FILLING)
     is_settled = state.is_open and (state.by_hand or gate.rearm == "never")
     return GateExplanation(
         gate,

@@ -2,17 +2,19 @@
 
 Every change is one transaction. If its answer is lost, the call raises MaybeDone. Repeating it does
 no harm, except that `open` and `shut` are then recorded twice, and that a signal which a batch
-has used up in between counts for the next one.
+has used up in between counts for the next one, as does an opening for one batch.
 """
 
 from datetime import timedelta
 from functools import partial
 
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
+from coord.errors import Refused
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare
@@ -26,7 +28,7 @@ from coord.workers.gates.conditions import (
     SignalRecord,
     encode_given,
 )
-from coord.workers.gates.evaluation import GateExplanation, explain
+from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation, explain
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
@@ -36,11 +38,14 @@ from coord.workers.gates.gate import (
     decode,
 )
 from coord.workers.gates.kind import GateKind
+from coord.workers.gates.released import is_held_back
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, is_person, recorded
+from coord.workers.jobs.filling import read_filling
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.jobs.transitions import unchanged_since
 from coord.workers.jobs.waits import time_limit
 from coord.workers.reconcile.kind import Definition
 from coord.workers.reconcile.reconciler import Reconciler, collect
@@ -171,15 +176,23 @@ class GateStore:
         return reply.succeeded
 
     @recorded("gate", is_rare=True)
-    async def open(self, name: str, by: str = "") -> None:
+    async def open(self, name: str, by: str = "", *, one_batch: bool = False) -> None:
         """Open a gate by hand; it then stays open until it is closed by hand or redefined.
+
+        Args:
+            name: the name of the gate.
+            by: who opens it.
+            one_batch: for rearm="empty": release the waiting jobs as if its condition held. That
+                uses up its signals, and later jobs wait for the condition again.
 
         Raises:
             UnknownGate: there is no such gate.
+            Refused: with `one_batch`: the gate has no batches, holds back no job, or its queue is
+                still being filled. Nothing was done.
             Contended: there were too many concurrent changes.
         """
         with using_reserve():
-            await self._move(name, by, is_open=True)
+            await self._move(name, by, is_open=True, one_batch=one_batch)
 
     @recorded("gate", is_rare=True)
     async def shut(self, name: str, by: str = "") -> None:
@@ -257,7 +270,7 @@ class GateStore:
                     if state is not None and (state.is_open or state.has_failed):
                         return state if state.is_open else None
 
-    async def _move(self, name: str, by: str, *, is_open: bool) -> None:
+    async def _move(self, name: str, by: str, *, is_open: bool, one_batch: bool = False) -> None:
         user = await user_of(self._client)
         why = f"by hand of {by or user}" if by or user else "by hand"
         for _ in range(TRIES_MAX):
@@ -265,11 +278,32 @@ class GateStore:
             openings = found.state.openings + is_open
             now_unix_ms = self._timer.now_unix_ms()
             after = GateState(is_open, now_unix_ms, (why,), by_hand=is_open, openings=openings)
-            steps = changing(self._places, found.gate, after, user)
-            steps += await forgetting(self._client, self._places, name)
-            if (await self._client.txn(found.guards(), steps)).succeeded:
+            guards, steps = found.guards(), await forgetting(self._client, self._places, name)
+            if one_batch:
+                after = await self._as_batch(found, after)
+                signals = self._places.signals(name)
+                guards.append(unchanged_since(signals, found.revision))
+                steps.append(ops.delete(signals, prefix=True))
+            steps += changing(self._places, found.gate, after, user)
+            if (await self._client.txn(guards, steps)).succeeded:
                 return
         raise Contended
+
+    async def _as_batch(self, found: GateStatus, opened: GateState) -> GateState:
+        """Return an opening as the steward would store it, which then also ends it."""
+        gate, state, space = found.gate, found.state, self._places.space
+        if gate.rearm != "empty":
+            raise Refused(f"gate {gate.name} has no batches, as its rearm is {gate.rearm!r}")
+        is_needed = await is_held_back(self._client, space, gate, state, found.revision)
+        if state.is_open_to_all or not is_needed:
+            raise Refused(f"gate {gate.name} holds back no job; nothing was done")
+        filling = await read_filling(self._client, space, gate.queue, found.revision)
+        if filling.is_busy:
+            raise Refused(f"gate {gate.name} is not opened: {STILL_FILLING}")
+        if gate.admit_late:
+            return replace(opened, by_hand=False)
+        revision = found.revision
+        return replace(opened, by_hand=False, batch_revision=revision, is_split=filling.has_calls)
 
     async def _find_surely(self, name: str) -> GateStatus:
         found = await self._find(name)

@@ -202,8 +202,13 @@ async def signal(
 @gate.command(name="open")
 @click.argument("name")
 @click.option("--by", default="", help="Name to record.")
+@click.option(
+    "--one-batch",
+    is_flag=True,
+    help="With rearm empty: release only the waiting jobs. Later ones wait again.",
+)
 @with_job_store
-async def open_(store: JobStore, name: str, by: str) -> None:
+async def open_(store: JobStore, name: str, by: str, one_batch: bool) -> None:
     """Open a gate by hand. It stays open until it is shut by hand or replaced.
 
     \b
@@ -211,8 +216,8 @@ async def open_(store: JobStore, name: str, by: str) -> None:
         coord gate open release --by ann
     """
     await _warn_unknown_gate(_gates(store), name)
-    await _gates(store).open(name, by)
-    click.echo(f"gate {name} is open")
+    await _gates(store).open(name, by, one_batch=one_batch)
+    click.echo(f"gate {name} is open{' for one batch' if one_batch else ''}")
 
 
 @gate.command(name="shut")

@@ -4,10 +4,11 @@ import asyncio
 
 import pytest
 
-from coord.errors import Misuse
+from coord.errors import Misuse, Refused
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
+    AllOf,
     AnyOf,
     App,
     AsyncKit,
@@ -252,3 +253,34 @@ def test_an_explanation_tells_that_a_parked_job_keeps_the_gate_open_for_late_one
         assert "only parked jobs keep it open" in "".join(app.gates.explain("batch").lines())
         kit.advance(minutes=1)
         assert (ran, _is_open(app)) == ([2, 0, 1], False)
+
+
+@pytest.mark.parametrize("admit_late", [False, True])
+def test_one_batch_by_hand_releases_the_waiting_jobs_and_uses_up_their_approvals(admit_late):
+    app, parse, ran, _ = _app()
+    with Kit(app) as kit:
+        both = AllOf((Signal("tested"), Signal("approved")))
+        app.gates.set(Gate("batch", both, queue="parse", rearm="empty", admit_late=admit_late))
+        with pytest.raises(Refused, match="holds back no job"):
+            app.gates.open("batch", one_batch=True)
+        app.enqueue_many(map(parse.call, (1, 2)))
+        app.gates.signal("batch", "tested")
+        app.gates.open("batch", "ann", one_batch=True)
+        kit.run()
+        parse.enqueue(3)
+        app.gates.signal("batch", "approved")
+        kit.run()
+        assert (sorted(ran), _is_open(app)) == ([1, 2], False)
+        app.gates.signal("batch", "tested")
+        kit.run()
+        assert sorted(ran) == [1, 2, 3]
+
+
+def test_a_gate_without_batches_refuses_to_open_for_one():
+    app, parse, _, _ = _app()
+    with Kit(app):
+        app.gates.set(Gate("batch", Signal("go"), queue="parse"))
+        parse.enqueue(1)
+        with pytest.raises(Refused, match="has no batches"):
+            app.gates.open("batch", one_batch=True)
+        assert not _is_open(app)

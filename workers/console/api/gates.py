@@ -52,9 +52,13 @@ class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ShownGate(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Since when the gate that the person saw was shut; None for any time."""
+    """Since when the gate that the person saw was shut; None for any time.
+
+    With `one_batch`, only the waiting jobs are released. Otherwise the gate stays open.
+    """
 
     since_unix_ms: int | None = None
+    one_batch: bool = False
 
 
 class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -126,7 +130,7 @@ async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, A
     """Open a gate by hand."""
     console = console_of(request)
     await _check_unchanged(request, name, body.since_unix_ms)
-    await console.gates.open(name, console.user)
+    await console.gates.open(name, console.user, one_batch=body.one_batch)
     return _explained(await console.gates.explain(name))
 
 
