@@ -23,6 +23,7 @@ Buffer = bytes | memoryview
 LOCK_NAME = "lock"
 _IOVECS_MAX = 1024  # IOV_MAX on Linux and macOS
 _ZEROS_BYTES = 1024 * 1024
+_READ_AHEAD_BYTES = 128 * 1024  # Linux may ignore what one advice asks for beyond this
 
 
 def is_full(error: OSError) -> bool:
@@ -209,6 +210,13 @@ class RealFile:
     def truncate(self, size_bytes: int) -> None:
         """Truncate the file; not durable before a sync."""
         os.ftruncate(self._fd, size_bytes)
+
+    def cache_in_small_pages(self, start: int, stop: int) -> None:
+        """Advise Linux to drop its unchanged pages of a range, and to read them in small ones."""
+        if sys.platform == "linux":
+            os.posix_fadvise(self._fd, start, stop - start, os.POSIX_FADV_DONTNEED)
+            for offset in range(start, stop, _READ_AHEAD_BYTES):
+                os.posix_fadvise(self._fd, offset, _READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
 
     def close(self) -> None:
         """Close the file."""

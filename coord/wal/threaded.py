@@ -38,6 +38,7 @@ from coord.wal.jobs import (
     put_mark,
 )
 from coord.wal.log import LogSettings
+from coord.wal.page_cache import PageSplitter
 from coord.wal.snapshot_files import open_chunks
 from coord.wal.wal import Wal
 
@@ -120,6 +121,7 @@ class ThreadedStorage:
         self._writing_since_s = 0.0  # 0: no write is in progress
         self._inline_from_s = 0.0
         self._is_checking = False
+        self._pages = PageSplitter(disk) if isinstance(disk, RealDisk) else None
         self._queued_writes = self._served_writes = 0
         # Each counter is written by one thread; the differences are the work in progress.
         self._written_in_bytes = self._written_out_bytes = 0
@@ -341,6 +343,8 @@ class ThreadedStorage:
             if isinstance(job, SaveChunk):
                 self._saved_out_bytes += chunk_bytes(job.chunk)
             elif isinstance(job, CheckFolder):
+                if self._pages is not None:
+                    self._pages.look(self._wal.log.end)
                 self._is_checking = False
             if isinstance(result, PutMark):
                 self._log_jobs.put(result)
