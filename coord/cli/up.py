@@ -156,7 +156,7 @@ class _Cluster:
         self._echo.write(f"coord: {text}\n".encode(errors="backslashreplace"))
 
     async def _follow_leader(self) -> None:
-        """Keep the ready file up to date by asking for the leader regularly."""
+        """Keep the ready file up to date by asking for the leader regularly, until the end."""
         addresses = [plan.client for plan in self._plans]
         async with aio.connect(addresses, timeout_ms=ATTEMPT_MS, **self._access) as client:
             while True:
@@ -172,7 +172,10 @@ class _Cluster:
                 if leader and not self._leader:
                     await self._start_console()  # before its address is published
                 self._take_leader(leader)
+                if self._leader and self._ready_file is None:
+                    break  # nothing else tells of later leaders
                 await asyncio.sleep(POLL_S if self._leader else POLL_S / 10)
+        await self._ending.wait()
 
     async def _start_console(self) -> None:
         if self._console is None:

@@ -12,6 +12,7 @@ applying.
 """
 
 from collections.abc import Callable, Iterator
+from math import ceil
 from sys import maxsize
 
 from coord.errors import ProtocolError
@@ -56,6 +57,9 @@ _SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of t
 _CHECK_BYTES = 16 * 1024  # of entries, after which a leader checks its memory at the next tick
 _QUIET_TICKS = 2  # without requests and entries, after which a node counts as idle
 _SLEEP_TICKS_MAX = 7  # longer than between two heartbeats, which wake a follower anyway
+# A pause of the process during a sleep counts as cluster time. So that it costs a lease little, a
+# member without peers sleeps long only if no lease ends within so many such sleeps.
+_LEASE_SLEEPS = 4
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
 
@@ -322,10 +326,30 @@ class Node:
 
     def _needless_ticks(self, now_ms: float) -> int:
         """Return how many of the next ticks would only be counted."""
-        horizon_ms = now_ms + 2 * _SLEEP_TICKS_MAX * self._settings.tick_ms
-        if not self.leader or self._replica.needs_ticks(horizon_ms):
+        tick_ms, needs_ticks = self._settings.tick_ms, self._replica.needs_ticks
+        if not self.leader or needs_ticks(now_ms + 2 * _SLEEP_TICKS_MAX * tick_ms):
             return 0
+        if self._rests_alone():
+            ticks = self._ticks_until_checks()
+            if not needs_ticks(now_ms + _LEASE_SLEEPS * ticks * tick_ms):
+                return ticks - 1
         return min(self.core.ticks_until_due, _SLEEP_TICKS_MAX) - 1
+
+    def _rests_alone(self) -> bool:
+        """Whether nobody awaits its heartbeats, and a slow tick has seen its last work."""
+        worked_at_tick = self._idle_from_tick - _QUIET_TICKS
+        return (
+            not self._group.members.has_peers
+            and self._consensus.serves
+            and self._ticks // _SLOW_TICKS > worked_at_tick // _SLOW_TICKS
+            and self.accepts()  # else the transport tries again soon
+        )
+
+    def _ticks_until_checks(self) -> int:
+        """Return how far the slow tick is that checks the disk, or sends progress to watches."""
+        due_ms = min(self._replica.chores.space_check_at_ms, self._frontend.progress_at_ms)
+        ticks = max(ceil((due_ms - self._last_tick_ms) / self._settings.tick_ms), 1)
+        return ticks + -(self._ticks + ticks) % _SLOW_TICKS
 
     def _make_up_ticks(self, now_ms: float) -> None:
         """Give the core the ticks of a sleep, before the message that may have ended it."""

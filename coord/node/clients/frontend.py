@@ -1,6 +1,7 @@
 """The clients part of a node: takes their requests to the log or the store, and answers."""
 
 from collections.abc import Callable
+from math import inf
 
 from coord.node.clients.backup_feed import BackupFeed
 from coord.node.clients.guard import Guard
@@ -144,8 +145,13 @@ class Frontend:
         retry_ms = self._reads.next_wake_ms()
         return tick_at_ms if retry_ms is None else min(tick_at_ms, retry_ms)
 
+    @property
+    def progress_at_ms(self) -> float:
+        """When idle watches are told the revision next; infinity without any."""
+        return self._streams.progress_at_ms if self._streams.is_watched else inf
+
     def receive(self, now_ms: float) -> int:
-        """Handle the messages of clients that have arrived, and return their number."""
+        """Handle the messages of clients that have arrived, and count the requests."""
         if self._applier.is_vacated:
             return 0
         return self._intake.drain(self._applier.store, now_ms)

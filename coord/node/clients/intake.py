@@ -97,14 +97,12 @@ class Intake:
         """Handle the messages that have arrived, within the limits of one iteration.
 
         Returns:
-            The number of messages handled.
+            The number of requests among them; see `_handle`.
         """
         arrived = self._receive(self._settings.drain_frames_max, self._settings.drain_bytes_max)
         if self.deferred:
             arrived, self.deferred, self._deferred_bytes = self.deferred + arrived, [], 0
-        if arrived:
-            self._handle(arrived, store, now_ms)
-        return len(arrived)
+        return self._handle(arrived, store, now_ms) if arrived else 0
 
     def drain_urgent(self, store: Store, now_ms: float, *, may_refuse: bool) -> None:
         """During a pause, handle what keeps sessions and connections alive, and defer the rest.
@@ -147,7 +145,9 @@ class Intake:
             rejected = ReadRejected(frame.request, self.leader, code, _BUSY)
         self._outbox.refuse(route, node_frames.encode(rejected), code)
 
-    def _handle(self, arrived: list[tuple[bytes, bytes]], store: Store, now_ms: float) -> None:
+    def _handle(self, arrived: list[tuple[bytes, bytes]], store: Store, now_ms: float) -> int:
+        """Return how many were requests, and not greetings or claims, which idle clients repeat."""
+        requests = len(arrived)
         for route, payload in arrived:
             try:
                 frame = client_frames.decode(payload)
@@ -163,9 +163,12 @@ class Intake:
             elif type(frame) is ReadFrame:
                 self._take_read(route, frame.request, frame.serializable, frame.ops, now_ms)
             elif type(frame) is ClaimFrame and self._claims is not None:
+                requests -= 1
                 self._claims.take(route, frame, store, self.leader, now_ms)
             else:
+                requests -= type(frame) is Hello
                 self._handle_rare(route, frame, store, now_ms)
+        return requests
 
     def _handle_rare(self, route: bytes, frame: ClientFrame, store: Store, now_ms: float) -> None:
         if type(frame) is WatchCredit:

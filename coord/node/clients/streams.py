@@ -79,7 +79,7 @@ class Streams:
         self._next_early = 0  # the least of them
         self._notices: dict[tuple[bytes, int], WatchCanceled] = {}
         """Notifications of ended watches that did not fit into the queue."""
-        self._progress_at_ms = 0.0
+        self.progress_at_ms = 0.0
         self.refused: Counter[int] = Counter()
         """Watches that were refused, by the code of the error."""
 
@@ -349,9 +349,9 @@ class Streams:
 
     def send_progress(self, store: Store, now_ms: float) -> None:
         """Send progress to idle live watches that requested it."""
-        if now_ms < self._progress_at_ms:
+        if now_ms < self.progress_at_ms:
             return
-        self._progress_at_ms = now_ms + self._settings.watch_progress_ms
+        self.progress_at_ms = now_ms + self._settings.watch_progress_ms
         for route, stream in list(self._streams.items()):
             watches = tuple(
                 watch for watch, held in stream.watches.items() if held.serial and held.progress

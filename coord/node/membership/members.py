@@ -95,6 +95,8 @@ class Members:
         self._peers = peers
         self._report = report
         self._guests: dict[int, tuple[str, float]] = {}
+        self.has_peers = False
+        """Whether it has a link to any other node, be it a member or not."""
         self.searched: tuple[int, ...] = ()
         """Links to addresses where missing members may be, in case all have moved at once."""
         self._changes: list[_Change] = []
@@ -131,6 +133,7 @@ class Members:
         addresses |= self._directory.peer_addresses
         addresses.pop(own, None)
         addresses |= self._search(set(addresses.values()))
+        self.has_peers = bool(addresses)
         try:
             self._peers.set_peers(addresses)
         except TransportError as error:

@@ -37,7 +37,7 @@ class Maintenance:
         self._compacting_to = 0
         self._ended_until_ms = -1
         self._bulky = (0, 0)  # the last such revision, and until when it is kept in cluster time
-        self._space_check_at_ms = 0.0
+        self.space_check_at_ms = 0.0
         self._alarm_sent_at_ms = -_RESEND_MS
         self._silent_since_ms: dict[int, float] = {}
         """Since when this leader has not heard from members with an active alarm."""
@@ -173,9 +173,9 @@ class Maintenance:
 
     def space_check_due(self, now_ms: float) -> bool:
         """Whether to check the free disk space now; at most once a second."""
-        if now_ms < self._space_check_at_ms:
+        if now_ms < self.space_check_at_ms:
             return False
-        self._space_check_at_ms = now_ms + _SPACE_CHECK_MS
+        self.space_check_at_ms = now_ms + _SPACE_CHECK_MS
         return True
 
 

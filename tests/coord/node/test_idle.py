@@ -1,23 +1,98 @@
-"""An idle member wakes once for each heartbeat, and is late for nothing."""
+"""An idle member wakes only for heartbeats and checks, and is late for nothing."""
 
+from itertools import pairwise
+
+import pytest
+
+from coord.protocol.frames import PROTOCOL_VERSION, Hello, WatchCreate
 from coord.protocol.limits import ELECTION_TICKS, HEARTBEAT_TICKS, TICK_MS
-from coord.protocol.requests import LeaseGrant
+from coord.protocol.requests import LeaseGrant, Put
 from coord.raft.messages import Heartbeat
 from coord.simulation.cluster.harness.lone_node import LoneNode
-from tests.coord.node.one_of_three import Follower
+from tests.coord.node.one_of_three import Follower, Leader
 
 
-def sleep(lone: LoneNode) -> float:
+def sleep(lone: LoneNode, late_ms: float = 1) -> float:
     """Let the node sleep for as long as it wants, and a little more as poll() does."""
-    slept_ms = lone.node.next_wake_ms() - lone.clock.now_ms() + 1
+    slept_ms = lone.node.next_wake_ms() - lone.clock.now_ms() + late_ms
     lone.clock.advance(slept_ms)
     lone.settle()
     return slept_ms
 
 
-def test_an_idle_leader_wakes_only_for_heartbeats() -> None:
+def rested() -> LoneNode:
     lone = LoneNode()
-    assert [sleep(lone) for _ in range(30)][10:] == [HEARTBEAT_TICKS * TICK_MS] * 20
+    for _ in range(10):
+        sleep(lone, 0)
+    return lone
+
+
+def test_a_member_without_peers_wakes_only_to_check_its_disk() -> None:
+    lone, checks = rested(), []
+    lone.storage.check = lambda: checks.append(lone.clock.now_ms())
+    assert [sleep(lone, 0) for _ in range(20)] == [1000] * 20
+    assert len(checks) == 20
+
+
+def test_an_idle_leader_with_peers_wakes_for_each_heartbeat() -> None:
+    leader, slept_ms = Leader(), []
+    node, clock = leader.node, leader.clock
+    for _ in range(20):
+        slept_ms.append(node.next_wake_ms() - clock.now_ms())
+        clock.advance(slept_ms[-1])
+        leader.settle()
+    assert node.serves
+    assert max(slept_ms) == HEARTBEAT_TICKS * TICK_MS
+
+
+def test_a_greeting_does_not_keep_a_member_awake() -> None:
+    lone = rested()
+    lone.clock.advance(300)
+    assert lone.ask(Hello(PROTOCOL_VERSION))
+    assert not lone.node.expects_more
+    assert sleep(lone, 0) == 700
+
+
+def test_a_write_is_followed_by_the_checks_of_a_slow_tick_before_a_long_sleep() -> None:
+    lone = rested()
+    lone.write(Put(b"k"))
+    awake_ms = 0.0
+    while (slept_ms := sleep(lone)) <= HEARTBEAT_TICKS * TICK_MS + 1 and awake_ms < 1000:
+        awake_ms += slept_ms
+    assert 5 * TICK_MS <= awake_ms <= 10 * TICK_MS
+
+
+def test_a_sleeping_member_sends_progress_every_second() -> None:
+    lone = rested()
+    lone.clock.advance(300)
+    lone.ask(WatchCreate(1, b"k", progress=True))
+    lone.node._connections.streams.progress_at_ms += 500  # between two checks of the disk
+    sent_ms = []
+    for _ in range(20):
+        sleep(lone, 0)
+        if lone.clients.take(b"route"):
+            sent_ms.append(lone.clock.now_ms())
+    assert {later - earlier for earlier, later in pairwise(sent_ms)} == {1000}
+
+
+def test_a_member_that_cannot_accept_connections_does_not_sleep_long() -> None:
+    lone = rested()
+    lone.node.accepts = lambda: False
+    sleep(lone)
+    assert sleep(lone) <= HEARTBEAT_TICKS * TICK_MS + 1
+
+
+@pytest.mark.parametrize("ttl_ms", [1_000, 2_000, 5_000, 10_000])
+def test_a_pause_during_a_sleep_leaves_a_lease_most_of_its_time(ttl_ms: int) -> None:
+    lone = rested()
+    lone.write(LeaseGrant(ttl_ms))
+    granted_ms = lone.clock.now_ms()
+    while lone.clock.now_ms() < granted_ms + 100:
+        sleep(lone)
+    lone.clock.advance(60_000)
+    lone.write(Put(b"k"))
+    store = lone.node.store
+    assert store.next_deadline_ms() - store.time_ms > 0.6 * ttl_ms
 
 
 def test_a_lease_ends_within_a_tick_although_the_leader_sleeps() -> None:
