@@ -171,6 +171,11 @@ RUNS = (
     Run("restore_memory 8", "# MiB restored in # MiB"),
     Run("scale --keys 100 --nodes 1 --base-port PORT", "p99 ms 1 100 # # #", {"SAMPLE_PUTS": 100}),
     Run("slow_join --mib 1 --mbit 20 --delay-ms 1", "a voter after # s.* snapshots: # saved"),
+    Run(
+        "small_site --rounds 1 --seconds 0.1", "first job: after ms coord #.* KB/s celery #",
+        {"JOBS": 2, "SETTLE_S": 0}, needs=(*CELERY, "import redis", "redis-server"),
+        judges_speed=True,
+    ),
     Run("start_time CHECKOUT CHECKOUT --turns 1", "libraries of coord get # ms # ms #"),
     Run("tls --rounds 1 --seconds 0.02", "1 MiB, 1 in flight # # # # connections # # # #"),
     Run(f"tls_cluster {ONCE}", "a job there and back, ms # # #"),
