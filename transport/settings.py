@@ -18,7 +18,7 @@ class TlsFiles:
     key_file: str = ""
     """Its private key."""
     ca_file: str = ""
-    """Certificate authorities for the other side's certificate.
+    """Certificate authorities for the other side's certificate; a path, or the PEM text itself.
 
     Empty: a client uses those of the system, and a listener does not require certificates.
     """

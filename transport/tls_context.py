@@ -9,6 +9,7 @@ from collections.abc import Callable
 from coord.transport.base import TransportError
 from coord.transport.settings import TlsFiles
 
+_PEM = "-----BEGIN "
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 _CERTIFICATE = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]+-----END [A-Z0-9 ]+-----")
 FOLLOW_MS = 1_000.0
@@ -163,6 +164,11 @@ def _right_of_group(key_file: str) -> int:
 
 
 def _load_authorities(context: ssl.SSLContext, ca_file: str) -> None:
+    if ca_file.startswith(_PEM):
+        try:
+            return context.load_verify_locations(cadata=ca_file)
+        except (ssl.SSLError, TypeError) as error:
+            raise TransportError("cannot use the authorities: their PEM text is damaged") from error
     try:
         context.load_verify_locations(ca_file)
     except ssl.SSLError as error:
@@ -175,7 +181,7 @@ def _load_authorities(context: ssl.SSLContext, ca_file: str) -> None:
 
 def _authorities_in(ca_file: str) -> frozenset[bytes]:
     """Return the certificates in a file of authorities, each as PEM."""
-    if not ca_file:
+    if not ca_file or ca_file.startswith(_PEM):  # text never changes
         return frozenset()
     _mode_of(ca_file, "authorities")
     try:

@@ -1,19 +1,17 @@
-"""Parses `coord://` URLs: addresses of the cluster, key prefix and credentials."""
+"""What Celery's `coord://` URLs name: addresses of the cluster, key prefix and credentials."""
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import Any, cast
-from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
+from urllib.parse import quote
 
 from attrs import evolve, field, frozen
 
 from coord.celery.keys import space_prefix
-from coord.client.credentials import Access
-from coord.errors import ErrorCode, Misuse
+from coord.client.credentials import URL_STARTS, Access
+from coord.client.url import DEFAULT_PORT as DEFAULT_PORT
+from coord.client.url import SCHEMES as SCHEMES
+from coord.client.url import parse_url
 
-SCHEMES = ("coord", "coords")
-DEFAULT_PORT = 7412
-_FILE_OPTIONS = ("cacert", "cert", "key")
 _SSL_OPTIONS = {"ca_certs": "cacert", "certfile": "cert", "keyfile": "key"}
 """Names of the files in Celery's `broker_use_ssl`, there also with the prefix "ssl_"."""
 
@@ -66,7 +64,7 @@ class Address:
 def is_coord_url(setting: object) -> bool:
     """Whether a setting is a URL of coord, or a list that begins with one."""
     first = setting[0] if isinstance(setting, list | tuple) and setting else setting
-    return isinstance(first, str) and first.startswith(("coord://", "coords://"))
+    return isinstance(first, str) and first.startswith(URL_STARTS)
 
 
 def connection_address(connection: Any, scheme: str = "coord") -> Address:
@@ -82,68 +80,10 @@ def connection_address(connection: Any, scheme: str = "coord") -> Address:
 
 
 def address_of(urls: str | Iterable[str], ssl: object = None) -> Address:
-    """Parse the URLs of one cluster.
-
-    Args:
-        urls: `coord://[USER:PASSWORD@]HOST:PORT[/SPACE][?cacert=FILE&cert=FILE&key=FILE]`, or
-            several, separated by `;` or `,`. Only the first needs a scheme. `coords://` uses TLS.
-            The port can be omitted if it is 7412.
-        ssl: Celery's `broker_use_ssl`.
-
-    Raises:
-        Misuse: the scheme or an option is unknown, or a host is malformed.
-    """
-    given = [urls] if isinstance(urls, str) else list(urls)
-    endpoints: list[str] = []
-    access: dict[str, Any] = _ssl_access(ssl)
-    space, is_tls = "", bool(ssl)
-    for url in (part.strip() for each in given for part in re.split("[;,]", each) if part.strip()):
-        scheme, parts = _split(url)
-        if scheme and scheme not in SCHEMES:
-            raise Misuse(
-                f"the scheme of a URL is {scheme!r}, not one of {SCHEMES}", ErrorCode.INVALID_OPTION
-            )
-        is_tls = is_tls or scheme == "coords"
-        host = parts.netloc.rpartition("@")[2]
-        if host and ":" not in host.rpartition("]")[2]:
-            host += f":{DEFAULT_PORT}"
-        if host and host not in endpoints:
-            endpoints.append(host)
-        space = unquote(parts.path.strip("/")) or space
-        if parts.username:
-            access["user"] = unquote(parts.username)
-        if parts.password:
-            access["password"] = unquote(parts.password)
-        access.update(_query_access(parts.query))
-    found = tuple(f"tls://{host}" if is_tls else host for host in endpoints)
-    return Address(found, space_prefix(space), cast(Access, access))
-
-
-def _split(url: str) -> tuple[str, SplitResult]:
-    """Return the scheme, if there is one, and the other parts of a URL with one host."""
-    found = re.match(r"([\w+.-]+)://", url)
-    try:
-        parts = urlsplit(f"//{url[found.end() :] if found else url}")
-        is_valid = parts.port is not None or not parts.netloc.endswith(":")
-    except ValueError:
-        is_valid = False
-    if not is_valid:  # nothing is quoted: what looks like a port may be a piece of the password
-        raise Misuse(
-            "a coord:// URL has a malformed host or port; "
-            "in a password, the characters , ; / ? # [ ] must be percent-encoded",
-            ErrorCode.INVALID_OPTION,
-        )
-    return found[1] if found else "", parts
-
-
-def _query_access(query: str) -> dict[str, Any]:
-    options = dict(parse_qsl(query))
-    if unknown := options.keys() - {*_FILE_OPTIONS, "verify"}:
-        raise Misuse(f"unknown option {min(unknown)!r} in a coord:// URL", ErrorCode.INVALID_OPTION)
-    access: dict[str, Any] = {name: options[name] for name in _FILE_OPTIONS if name in options}
-    if "verify" in options:
-        access["verify"] = options["verify"].lower() not in ("0", "false", "no")
-    return access
+    """Return the address in URLs and Celery's `broker_use_ssl`; errors as for `parse_url`."""
+    url = parse_url(urls)
+    found = tuple(f"tls://{host}" if url.is_tls or ssl else host for host in url.hosts)
+    return Address(found, space_prefix(url.path), cast(Access, {**_ssl_access(ssl), **url.access}))
 
 
 def _ssl_access(ssl: object) -> dict[str, Any]:

@@ -13,21 +13,20 @@ from typing import Any, TypeVar, cast
 import click
 from click.core import ParameterSource
 
-from coord.client.connection import Connection
+from coord.client.connection import Connection, completed, unpacked
 from coord.client.credentials import (
     CACERT,
     CERT,
     KEY,
     PASSWORD,
     PASSWORD_FILE,
-    SKIP_VERIFY,
-    TOKEN,
     USER,
     Access,
     lasting_path,
     read_password,
+    set_variables,
 )
-from coord.client.settings import endpoints_from
+from coord.client.settings import ENDPOINTS_VARIABLE, endpoints_from
 
 R = TypeVar("R")
 
@@ -36,8 +35,47 @@ ACCESS_PARAMETERS = ("as_user", "password_file", "cacert", "own_cert", "own_key"
 
 _META = "coord.cli.access"
 _RESOLVED = "coord.cli.connection"
+_OF_URL = "coord.cli.url"
 _WITH_COLON = f"--password-file, or goes into {USER}"
 _WAYS = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
+
+
+def endpoints_option(
+    otherwise: str = "the embedded store of this machine",
+) -> Callable[[Callable[..., R]], Callable[..., R]]:
+    """Return the option `--endpoints`, whose help names what is used `otherwise`.
+
+    A command only gets plain addresses, which it may print; `access()` has the rest of a URL.
+    """
+    return click.option(
+        "--endpoints",
+        envvar=ENDPOINTS_VARIABLE,
+        metavar="ADDRESSES",
+        callback=_plain_addresses,
+        help="A connection file, or client addresses of some members: tcp://host:port,tcp://host:"
+        f"port. Default: {ENDPOINTS_VARIABLE}, which may also be a URL, else {otherwise}.",
+    )
+
+
+def _plain_addresses(context: click.Context, _: click.Parameter, value: str | None) -> str | None:
+    if value is None:
+        return None
+    addresses, of_url = unpacked(value, Access(), {})
+    # Not by the source of the option: those of a settings file count as typed.
+    if of_url.get("password") and "://" in value and any(value in each for each in sys.argv):
+        raise click.UsageError(
+            "--endpoints takes no URL with a password: everybody on this machine can read command "
+            f"lines. Put it into {ENDPOINTS_VARIABLE}, or into a file and give its path"
+        )
+    if "@" in addresses:
+        endpoints_from(addresses, {})  # refuses a mistyped URL before anything prints it
+    context.meta[_OF_URL] = of_url
+    return addresses
+
+
+def _with_url(typed: Access) -> Access:
+    context = click.get_current_context(silent=True)
+    return typed if context is None else completed(typed, context.meta.get(_OF_URL, Access()))
 
 
 def access_options(command: Callable[..., R]) -> Callable[..., R]:
@@ -106,7 +144,7 @@ def tls_access_options(command: Callable[..., R]) -> Callable[..., R]:
 def access() -> Access:
     """Return the running command's log-in and TLS options as arguments of `coord.connect`."""
     context = click.get_current_context(silent=True)
-    found: Access = Access() if context is None else context.meta.get(_META, Access())
+    found = _with_url(Access() if context is None else context.meta.get(_META, Access()))
     if (resolved := _resolved()) is None:
         return found
     given: Any = {name: value for name, value in found.items() if value is not None}
@@ -123,7 +161,7 @@ def own_connection(options: Mapping[str, Any]) -> Connection:
         key=options.get("own_key"),
         verify=False if options.get("skip_verify") else None,
     )
-    return Connection.of(options.get("endpoints"), typed, os.environ)
+    return Connection.of(options.get("endpoints"), _with_url(typed), os.environ)
 
 
 def use_connection(connection: Connection) -> None:
@@ -138,25 +176,12 @@ def _resolved() -> Connection | None:
 
 def hand_on(environment: dict[str, str] | os._Environ[str], told: Access | None = None) -> None:
     """Set the variables that give child processes `told`, else the running command's options."""
-    told = access() if told is None else told
-    if (password := told.get("password")) is not None:
-        environment[PASSWORD] = password
-    elif file := told.get("password_file"):
-        environment.pop(PASSWORD, None)  # it would be used instead
-        environment[PASSWORD_FILE] = file
-    if told.get("user"):
-        environment.pop(TOKEN, None)  # it would be used instead
-    variables = {USER: "user", TOKEN: "token", CACERT: "cacert", CERT: "cert", KEY: "key"}
-    for variable, name in variables.items():
-        if value := told.get(name):
-            environment[variable] = str(value)
-    if told.get("verify") is False:
-        environment[SKIP_VERIFY] = "true"
+    set_variables(environment, access() if told is None else told)
 
 
 def _log_in(endpoints: str | None, as_user: str | None, password_file: str | None) -> Access:
     password = read_password(password_file) if password_file else None
-    known = _resolved() or Connection.of(endpoints, Access(user=as_user), os.environ)
+    known = _resolved() or Connection.of(endpoints, _with_url(Access(user=as_user)), os.environ)
     user, is_given = known.user, password or known.password or known.password_file or known.token
     if as_user and ":" in as_user and not is_given and _is_typed("as_user"):
         # It is probably etcdctl's NAME:PASSWORD, which a prompt or an error would print.

@@ -14,7 +14,7 @@ import attrs
 import click
 
 from coord import aio
-from coord.cli.access import access_options, hand_on
+from coord.cli.access import access_options, endpoints_option, hand_on
 from coord.cli.arguments import SECONDS
 from coord.cli.bench_ops import NEEDS_KEYS, fill
 from coord.cli.bench_plan import LoadPlan, share_of, split_plan
@@ -73,11 +73,7 @@ def _load_options(clients: int, total: int) -> Callable[[Command], Command]:
             help="Number of the first key to write; change it to write different keys. Not "
                     "for watch.",
         )  # fmt: skip
-        @click.option(
-            "--endpoints", envvar="COORD_ENDPOINTS", default="", metavar="ADDRESSES",
-            help="Client addresses of some members. Default: COORD_ENDPOINTS, else this "
-            "machine's own embedded store.",
-        )  # fmt: skip
+        @endpoints_option()
         @click.option(
             "--timeout", "timeout_ms", type=SECONDS, default="10", show_default=True,
             help="Timeout of a request in seconds, including retries.",
@@ -85,9 +81,9 @@ def _load_options(clients: int, total: int) -> Callable[[Command], Command]:
         @access_options
         @write_out()
         @functools.wraps(command)
-        def run(form: Format, processes: int, endpoints: str, **options: Any) -> int:
+        def run(form: Format, processes: int, endpoints: str | None, **options: Any) -> int:
             hand_on(os.environ)  # the processes of the load open their own connections
-            addresses = tuple(part.strip() for part in endpoints.split(",") if part.strip())
+            addresses = tuple(part.strip() for part in (endpoints or "").split(",") if part.strip())
             plan = LoadPlan(op=command.__name__, endpoints=addresses, **_own(options))
             report = command(plan, processes, **_others(options))
             _print(report, form)

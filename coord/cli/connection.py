@@ -17,7 +17,7 @@ import attrs
 import click
 
 import coord
-from coord.cli.access import access, access_options
+from coord.cli.access import access, access_options, endpoints_option
 from coord.cli.arguments import SECONDS
 from coord.cli.exits import ExitCode
 from coord.cli.own_store import warn_own_store
@@ -53,13 +53,6 @@ def with_client(command: Command) -> Command:
 
 def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add the options that select a cluster, passed as `endpoints` and `timeout_ms`."""
-    endpoints = click.option(
-        "--endpoints",
-        envvar="COORD_ENDPOINTS",
-        metavar="ADDRESSES",
-        help="Client addresses of some members: tcp://host:port,tcp://host:port. Default: "
-        "COORD_ENDPOINTS, else the embedded store of this machine.",
-    )
     timeout = click.option(
         "--timeout",
         "timeout_ms",
@@ -68,7 +61,7 @@ def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
         show_default=True,
         help="Timeout of a request in seconds, including retries.",
     )
-    return access_options(endpoints(timeout(command)))
+    return access_options(endpoints_option()(timeout(command)))
 
 
 @contextmanager

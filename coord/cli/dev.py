@@ -59,7 +59,7 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
         finally:
             await console.stop()
 
-    _refuse_cluster(os.environ.get(ENDPOINTS_VARIABLE, "").strip() or None, given["app"])
+    _refuse_cluster(Connection.of(None, {}, os.environ).endpoints, given["app"])
     # A short lease, so that the jobs of a killed worker soon run again.
     fixed = ["--isolated", "--queues=*", "--fair", "--reload", "--ttl=3"]
     defaults = start.make_context("dev", fixed, parent=context).params

@@ -2,11 +2,13 @@
 
 import contextlib
 import gc
+import os
 import signal
 
 import click
 
 from coord.certificates.port import PortTls
+from coord.cli.access import access, endpoints_option, hand_on
 from coord.cli.gateway_address import host_and_port, named_url
 from coord.cli.gateway_process import EXTRA, MODULES, kept_running
 from coord.cli.own_store import warn_own_store
@@ -18,13 +20,7 @@ _GC_THRESHOLD = 50_000  # new objects; most of them are gone when their request 
 
 
 @click.command(name="gateway")
-@click.option(
-    "--endpoints",
-    envvar="COORD_ENDPOINTS",
-    metavar="ADDRESSES",
-    help="Client addresses of some members: tcp://host:port,tcp://host:port. Default: "
-    "COORD_ENDPOINTS, else the embedded store of this machine.",
-)
+@endpoints_option()
 @click.option(
     "--listen-etcd",
     default="127.0.0.1:2379",
@@ -111,6 +107,8 @@ def gateway(
 
     if not sibling:
         warn_own_store(endpoints)
+    # Of a URL, only the certificates count: each of the gateway's clients logs in for itself.
+    hand_on(os.environ, access() | {"user": None, "password": None, "password_file": None})
     tls = PortTls(
         cert_file=cert_file or "", key_file=key_file or "", trusted_ca_file=trusted_ca_file or ""
     )

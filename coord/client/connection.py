@@ -1,7 +1,7 @@
 """Where a program connects and as whom, in a form that it can pass to another process."""
 
-from collections.abc import Mapping
-from typing import Self
+from collections.abc import Iterable, Mapping
+from typing import Any, Self, TypeVar, cast
 
 import msgspec
 
@@ -13,14 +13,50 @@ from coord.client.credentials import (
     Access,
     tls_from,
 )
-from coord.client.settings import ENDPOINTS_VARIABLE, endpoints_from, names_cluster
+from coord.client.settings import (
+    ENDPOINTS_VARIABLE,
+    connection_value,
+    endpoints_from,
+    names_cluster,
+)
+
+E = TypeVar("E", bound=str | Iterable[str] | None)
+
+
+def unpacked(
+    endpoints: E, access: Access, environment: Mapping[str, str]
+) -> tuple[E | str, Access]:
+    """Turn a URL or a connection file into plain addresses and arguments; return all else as is.
+
+    Raises:
+        Misuse: the file cannot be read, or the URL is malformed.
+    """
+    if not (value := connection_value(endpoints, environment)):
+        return endpoints, access
+    from coord.client.url import read_connection  # few clients need it
+
+    url = read_connection(value)
+    return ",".join(url.addresses), completed(access, url.access)
+
+
+def completed(access: Access, of_url: Access) -> Access:
+    """Return `access` with what it leaves open from a URL; no user gets another's password."""
+    given: dict[str, Any] = {name: value for name, value in access.items() if value is not None}
+    taken: dict[str, Any] = dict(of_url)
+    is_other = "token" in given or given.get("user") not in (None, taken.get("user"))
+    if is_other or given.keys() & {"password", "password_file"}:
+        taken.pop("password", None)
+        taken.pop("password_file", None)
+    if is_other:
+        taken.pop("user", None)
+    return cast(Access, {**access, **taken, **given})
 
 
 class Connection(msgspec.Struct, frozen=True, array_like=True):
     """The arguments of `coord.connect`, with the environment filled in; "" for what is not set.
 
     Attributes:
-        endpoints: the addresses as they were written; None for the embedded store.
+        endpoints: the addresses as written, or those of a URL; None for the embedded store.
         home: the value of COORD_HOME.
     """
 
@@ -40,7 +76,8 @@ class Connection(msgspec.Struct, frozen=True, array_like=True):
 
     @classmethod
     def of(cls, endpoints: str | None, access: Access, environment: Mapping[str, str]) -> Self:
-        """Return what `coord.connect` would use; nothing is checked, and no file is read."""
+        """Return what `coord.connect` would use; errors as for `unpacked`, and no other checks."""
+        endpoints, access = unpacked(endpoints, access, environment)
         if endpoints is None:
             endpoints = environment.get(ENDPOINTS_VARIABLE, "").strip() or None
         user, token = access.get("user"), access.get("token")

@@ -5,7 +5,7 @@ machine can read.
 """
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, MutableMapping
 from typing import TypedDict
 
 import attrs
@@ -25,7 +25,9 @@ CERT = "COORD_CERT"
 KEY = "COORD_KEY"
 SKIP_VERIFY = "COORD_INSECURE_SKIP_TLS_VERIFY"
 
-_PASSWORD_BYTES_MAX = 4096
+URL_STARTS = ("coord://", "coords://")
+FILE_BYTES_MAX = 65_536  # a connection file also holds certificates
+
 _TRUE = ("1", "true", "yes", "on", "t", "y")
 _NAME_USER = f"user=, --user or {USER}"
 _NAME_PASSWORD = f"password=, --password-file, {PASSWORD_FILE} or {PASSWORD}"
@@ -52,8 +54,8 @@ class Access(TypedDict, total=False):
     COORD_PASSWORD_FILE, it is read again when the user's password changes.
     """
     cacert: str | None
-    """PEM file of the certificate authorities to trust at tls:// addresses; default: COORD_CACERT,
-    else those of the system.
+    """PEM file, or PEM text, of the certificate authorities to trust at tls:// addresses; default:
+    COORD_CACERT, else those of the system.
     """
     cert: str | None
     """PEM file with the client's certificate; default: COORD_CERT."""
@@ -138,13 +140,38 @@ def tls_from(access: Access, environment: Mapping[str, str]) -> TlsFiles:
     )
 
 
+def set_variables(environment: MutableMapping[str, str], told: Access) -> None:
+    """Set the variables that give another process this log-in and these certificates."""
+    if (password := told.get("password")) is not None:
+        environment[PASSWORD] = password
+    elif file := told.get("password_file"):
+        environment.pop(PASSWORD, None)  # it would be used instead
+        environment[PASSWORD_FILE] = file
+    if told.get("user"):
+        environment.pop(TOKEN, None)  # it would be used instead
+    variables = {USER: "user", TOKEN: "token", CACERT: "cacert", CERT: "cert", KEY: "key"}
+    for variable, name in variables.items():
+        if value := told.get(name):
+            environment[variable] = str(value)
+    if told.get("verify") is False:
+        environment[SKIP_VERIFY] = "true"
+
+
 def read_password(path: str) -> str:
     """Return the password in the first line of a file, in any Unicode encoding.
+
+    If that line is the URL of a connection file, it is the password in the URL.
 
     Raises:
         Misuse: the file cannot be read, or its first line is empty.
     """
-    password = read_text_file(path, _PASSWORD_BYTES_MAX).partition("\n")[0]
+    text = read_text_file(path, FILE_BYTES_MAX)
+    if text.lstrip().lower().startswith(URL_STARTS):
+        from coord.client.url import parse_url  # few clients need it
+
+        password = parse_url(text.lstrip().partition("\n")[0]).access.get("password")
+    else:
+        password = text.partition("\n")[0]
     if not password:
         raise _misuse(f"{path}: no password on its first line")
     return password

@@ -9,6 +9,7 @@ from typing import Unpack, get_args
 from coord.aliases import Duration, to_ms
 from coord.client.channel import new_dialer
 from coord.client.client import Client
+from coord.client.connection import unpacked
 from coord.client.credentials import Access, credentials_from, tls_from
 from coord.client.settings import (
     BLOCKED_MS_MAX,
@@ -37,8 +38,9 @@ def connect(
     Args:
         endpoints: client addresses of some members ("tcp://host:port", "host:port", or
             "tls://host:port" for TLS), as a list or separated by commas; the client learns the
-            others. None: COORD_ENDPOINTS, else the embedded store of this machine, which is started
-            if necessary.
+            others. Or one value that also has the log-in and the authority to trust: a URL
+            ("coords://USER:PASSWORD@host:port"), or the path of a connection file. None:
+            COORD_ENDPOINTS, else the embedded store of this machine, which is started if necessary.
         timeout: default timeout of requests.
         read_from: "any" uses one randomly chosen node, "leader" the leader.
         max_blocked: how long sessions outlast a blocked event loop; see `Client.session`.
@@ -46,8 +48,8 @@ def connect(
             that drain a backlog, such as workers; a producer would use up their reserve.
         access: `user` and `password`, or `token`, for clusters that require a log-in; `cacert`,
             `cert` and `key`, paths of PEM files, and `verify`, for tls:// addresses. Defaults come
-            from the environment: COORD_USER, COORD_PASSWORD or COORD_PASSWORD_FILE, COORD_TOKEN,
-            COORD_CACERT, COORD_CERT, COORD_KEY.
+            from the URL, and then from the environment: COORD_USER, COORD_PASSWORD or
+            COORD_PASSWORD_FILE, COORD_TOKEN, COORD_CACERT, COORD_CERT, COORD_KEY.
 
     Returns:
         A client, which connects when it is first used, awaited, or entered with `async with`.
@@ -64,6 +66,7 @@ def connect(
         raise Misuse(f"read_from {read_from!r}; allowed: {allowed}", ErrorCode.INVALID_OPTION)
     check_timeout(timeout_ms)
     check_blocked(blocked_ms_max)
+    endpoints, access = unpacked(endpoints, access, os.environ)
     return Client(
         Settings(
             endpoints=endpoints_from(endpoints, os.environ),

@@ -10,7 +10,7 @@ import attrs
 
 from coord.client.channel import LoopDialer, new_dialer
 from coord.client.clock import boot_s
-from coord.client.credentials import Credentials
+from coord.client.credentials import URL_STARTS, Credentials
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
 
@@ -101,6 +101,24 @@ def names_cluster(endpoints: str | None) -> bool:
     return endpoints is not None and endpoints.strip().lower() != REQUIRED
 
 
+def connection_value(given: object, environment: Mapping[str, str]) -> str:
+    """Return the URL or the path of a connection file that is given; "" if it is anything else.
+
+    Args:
+        given: as for `endpoints_from`.
+        environment: environment with COORD_ENDPOINTS.
+    """
+    if given is None:
+        given = environment.get(ENDPOINTS_VARIABLE, "")
+    if isinstance(given, list | tuple) and all(isinstance(part, str) for part in given):
+        given = ",".join(given)
+    if isinstance(given, os.PathLike):
+        return os.path.abspath(given)
+    text = given.strip() if isinstance(given, str) else ""
+    is_file = text.startswith(("/", "./", "../", "~/")) or text.endswith(".conn")
+    return text if text.lower().startswith(URL_STARTS) or (is_file and "://" not in text) else ""
+
+
 def endpoints_from(
     given: str | Iterable[str] | None, environment: Mapping[str, str]
 ) -> tuple[str, ...]:
@@ -109,7 +127,7 @@ def endpoints_from(
     Args:
         given: a list of addresses, or a string separated by commas, semicolons or spaces. After an
             ipc address, only a comma separates, because its path may contain the others. Without a
-            scheme, tcp is used. None: read COORD_ENDPOINTS.
+            scheme, tcp is used. Or a URL or a connection file. None: read COORD_ENDPOINTS.
         environment: environment with COORD_ENDPOINTS.
 
     Returns:
@@ -119,6 +137,10 @@ def endpoints_from(
         Misuse: the list or an address is empty, an address contains a user, or COORD_ENDPOINTS is
             "required" and no address is given.
     """
+    if value := connection_value(given, environment):
+        from coord.client.url import read_connection  # few clients need it
+
+        return read_connection(value).addresses
     if given is None:
         named = environment.get(ENDPOINTS_VARIABLE, "")
         if not named.strip():
@@ -131,11 +153,11 @@ def endpoints_from(
     if not all(isinstance(part, str) for part in parts):
         raise Misuse(f"addresses must be str, got {given!r:.200}", ErrorCode.INVALID_OPTION)
     addresses = [address for part in parts for address in _addresses(part.strip())]
-    if not addresses or not all(addresses):
-        raise Misuse(f"no address in {given!r}", ErrorCode.INVALID_OPTION)
     if any("@" in address and not address.startswith("ipc://") for address in addresses):
         detail = "an address must not contain a user and password; use user= and password="
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}, or a URL that begins with coords://", ErrorCode.INVALID_OPTION)
+    if not addresses or not all(addresses):
+        raise Misuse(f"no address in {given!r}", ErrorCode.INVALID_OPTION)
     with_scheme = (a if "://" in a else f"tcp://{a}" for a in addresses)
     return tuple(dict.fromkeys(with_scheme))
 

@@ -33,7 +33,7 @@ from coord import aio
 from coord.client.connection import Connection
 from coord.client.credentials import Access
 from coord.client.ops import Text, key_bytes
-from coord.client.settings import REQUIRED, ReadFrom, endpoints_from
+from coord.client.settings import REQUIRED, ReadFrom, connection_value, endpoints_from
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.context import body_here
@@ -173,10 +173,10 @@ class AppBase(HidesPlumbing):
                 nothing is changed.
         """
         _check_connection(endpoints, access)
-        named = self.endpoints if endpoints is None else endpoints_from(endpoints or None, {})
+        named = _kept(self._endpoints if endpoints is None else endpoints)
         places = self.places if space is None else KeyLayout(key_bytes(space))
         merged: Access = {**self._access, **access}
-        if (named, places, merged) != (self.endpoints, self.places, self._access):
+        if (named, places, merged) != (_kept(self._endpoints), self.places, self._access):
             self._own_connections.move_to(places)
             self._endpoints, self.places, self._access = named or None, places, merged
 
@@ -192,7 +192,8 @@ class AppBase(HidesPlumbing):
     @property
     def _connection(self) -> Connection:
         """What it would connect with now."""
-        return Connection.of(",".join(self.endpoints) or None, self._access, os.environ)
+        named = connection_value(self._endpoints, {}) or ",".join(self.endpoints)
+        return Connection.of(named or None, self._access, os.environ)
 
     @property
     def outbox_queues(self) -> tuple[str, ...] | None:
@@ -316,6 +317,12 @@ class AppBase(HidesPlumbing):
         return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
 
 
+def _kept(endpoints: str | Iterable[str] | None) -> str | tuple[str, ...]:
+    """Check addresses, and return them in one form; a URL stays whole, since it has a log-in."""
+    addresses = endpoints_from(endpoints or None, {})
+    return connection_value(endpoints, {}) or addresses
+
+
 def _check_connection(endpoints: object, access: Iterable[str]) -> None:
     """Refuse an unknown argument, and the name or broker that other libraries take first."""
     if unknown := [name for name in access if name not in Access.__annotations__]:
@@ -326,7 +333,7 @@ def _check_connection(endpoints: object, access: Iterable[str]) -> None:
         ]
         refuse_unknown_settings(unknown, list(dict.fromkeys(known)))
     if isinstance(endpoints, str) and endpoints.strip().lower() not in ("", REQUIRED):
-        if ":" not in endpoints:
+        if ":" not in endpoints and not connection_value(endpoints, {}):
             detail = f"{endpoints!r:.100} is no address such as tcp://host:7412; for a name, write"
             raise Misuse(f"{detail} App(name=...)", ErrorCode.INVALID_OPTION)
         if endpoints.startswith(("redis", "amqp")) and "://" in endpoints.partition(",")[0]:

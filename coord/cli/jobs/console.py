@@ -10,7 +10,7 @@ import click
 
 from coord import aio
 from coord.certificates.port import PortTls
-from coord.cli.access import access, tls_access_options
+from coord.cli.access import access, endpoints_option, tls_access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.console_process import check_installed
 from coord.cli.jobs.application import app_flag, load_for, places_for, space_option
@@ -77,13 +77,7 @@ def _base_path(text: str) -> str:
     help="Decode and decrypt results in /api/v1 with the codecs of --app.",
 )
 @space_option
-@click.option(
-    "--endpoints",
-    envvar="COORD_ENDPOINTS",
-    metavar="ADDRESSES",
-    help="Client addresses of some members. Default: COORD_ENDPOINTS, else those of the "
-    "application, else the embedded store.",
-)
+@endpoints_option("those of the application, else the embedded store")
 @click.option(
     "--timeout",
     "timeout_ms",

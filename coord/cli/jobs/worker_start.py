@@ -19,7 +19,7 @@ import click
 import structlog
 
 from coord import aio
-from coord.cli.access import access_options, hand_on
+from coord.cli.access import access_options, endpoints_option, hand_on
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.app_name import checked_app_name
 from coord.cli.jobs.declaration_keeper import DeclarationKeeper, TaggedWorker
@@ -323,13 +323,7 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 )
 @click.option("--parent-pid", type=int, hidden=True)
 @access_options
-@click.option(
-    "--endpoints",
-    envvar="COORD_ENDPOINTS",
-    metavar="ADDRESSES",
-    help="Client addresses of some members. Default: COORD_ENDPOINTS, else those of the "
-    "application, else the embedded store of this machine.",
-)
+@endpoints_option("those of the application, else the embedded store")
 @click.option(
     "--read-from",
     type=click.Choice(["leader", "any"]),

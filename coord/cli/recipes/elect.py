@@ -6,7 +6,7 @@ import os
 import click
 
 from coord import aio
-from coord.cli.access import access, access_options
+from coord.cli.access import access, access_options, endpoints_option
 from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.command_runner import Stage, lost, write_lines
@@ -27,13 +27,7 @@ from coord.recipes.election import Election, Leadership
 )
 @click.option("--listen", is_flag=True, help="Do not take part: print each leader's key and value.")
 @access_options
-@click.option(
-    "--endpoints",
-    envvar="COORD_ENDPOINTS",
-    metavar="ADDRESSES",
-    help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded "
-    "store of this machine.",
-)
+@endpoints_option()
 def elect(
     name: bytes,
     value: bytes | None,

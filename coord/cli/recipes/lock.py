@@ -8,7 +8,7 @@ from typing import TypeVar
 import click
 
 from coord import aio
-from coord.cli.access import access, access_options
+from coord.cli.access import access, access_options, endpoints_option
 from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.command_runner import Stage, lost, write_lines
@@ -40,13 +40,7 @@ T = TypeVar("T")
     "--wait", "wait_ms", type=SECONDS, help="Maximum time to wait in seconds. Default: forever."
 )
 @access_options
-@click.option(
-    "--endpoints",
-    envvar="COORD_ENDPOINTS",
-    metavar="ADDRESSES",
-    help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded "
-    "store of this machine.",
-)
+@endpoints_option()
 def lock(
     name: bytes,
     command: tuple[str, ...],

@@ -12,6 +12,9 @@ from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 
+from coord.client.connection import unpacked
+from coord.client.credentials import Access, set_variables
+from coord.client.settings import ENDPOINTS_VARIABLE, endpoints_from
 from coord.django.backend import Backend, backend_of
 from coord.errors import CoordError
 from coord.workers.facade.django_setup import LAUNCH
@@ -106,17 +109,9 @@ class ProcessCommand(BackendCommand):
             ]
         path = [os.path.abspath(each) for each in sys.path]
         environment = os.environ | {LAUNCH: json.dumps({"path": path, "argv": argv})}
-        for name in (
-            "endpoints",
-            "user",
-            "password",
-            "password_file",
-            "token",
-            "cacert",
-            "cert",
-            "key",
-        ):
-            if given := backend.options.get(name):
-                text = ",".join(backend.app.endpoints) if name == "endpoints" else str(given)
-                environment[f"COORD_{name.upper()}"] = text
+        given: Any = {name: backend.options.get(name) or None for name in Access.__annotations__}
+        named, access = unpacked(backend.options.get("endpoints") or None, given, os.environ)
+        if named:
+            environment[ENDPOINTS_VARIABLE] = ",".join(endpoints_from(named, {}))
+        set_variables(environment, access)
         return environment
