@@ -1,6 +1,6 @@
 """`coord auth set-up`: users from a folder of passwords, as container platforms provide one."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -12,6 +12,7 @@ from coord.auth.records import RoleRecipe
 from coord.cli.access import access
 from coord.cli.connection import cluster_options
 from coord.cli.ready_made_roles import add_ready_made, kinds
+from coord.client.auth import permission
 from coord.client.credentials import read_password
 from coord.client.ops import key_bytes
 from coord.errors import CoordError, ErrorCode
@@ -41,17 +42,44 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
         raise click.UsageError(f"{folder} needs the file root, and may have {allowed}; has {found}")
     given: dict[str, Any] = {**access(), "user": "", "password": None}
     connect: Connect = partial(coord.connect, endpoints, timeout_ms=timeout_ms, **given)
+    require_log_ins(connect, passwords, space, {name: (name,) for name in passwords}, {})
+    others = [name for name in passwords if name != ROOT]
+    click.echo(f"Authentication Enabled, for {', '.join((ROOT, *others))}")
+
+
+def require_log_ins(
+    connect: Connect,
+    passwords: Mapping[str, str],
+    space: str,
+    roles: Mapping[str, Sequence[str]],
+    own_roles: Mapping[str, Sequence[str]],
+) -> None:
+    """Create the users and roles that are missing, set changed passwords, and require log-ins.
+
+    Args:
+        connect: makes a client, without a user unless one is given.
+        passwords: by user; root must be among them.
+        space: the job space of ready-made roles.
+        roles: those of each new user.
+        own_roles: for those that are not ready-made, the prefixes that they may read and write.
+    """
     if not _logs_in(connect, ROOT, passwords[ROOT]):
         with connect() as anybody:  # refused if log-ins are required already
-            _set_user(anybody, ROOT, passwords[ROOT])
-    with connect(user=ROOT, password=passwords.pop(ROOT)) as root:
+            _set_user(anybody, ROOT, passwords[ROOT], [ROOT])
+    with connect(user=ROOT, password=passwords[ROOT]) as root:
+        needed = {role for name in passwords for role in roles[name]} - {ROOT}
+        for role in sorted(needed - {each.name for each in root.auth.roles()}):
+            if role in own_roles:
+                prefixes = own_roles[role]
+                root.auth.add_role(
+                    role, [permission("readwrite", each, prefix=True) for each in prefixes]
+                )
+            else:
+                add_ready_made(root, role, RoleRecipe(role, key_bytes(space)))
         for name, password in passwords.items():
-            if name not in {role.name for role in root.auth.roles()}:
-                add_ready_made(root, name, RoleRecipe(name, key_bytes(space)))
-            if not _logs_in(connect, name, password):  # setting it would end its sessions
-                _set_user(root, name, password)
+            if name != ROOT and not _logs_in(connect, name, password):  # setting it ends sessions
+                _set_user(root, name, password, roles[name])
         root.auth.enable()
-    click.echo(f"Authentication Enabled, for {', '.join((ROOT, *passwords))}")
 
 
 def _logs_in(connect: Connect, user: str, password: str) -> bool:
@@ -65,7 +93,7 @@ def _logs_in(connect: Connect, user: str, password: str) -> bool:
         raise
 
 
-def _set_user(client: coord.Client, name: str, password: str) -> None:
+def _set_user(client: coord.Client, name: str, password: str, roles: Sequence[str]) -> None:
     try:
         known = {user.name for user in client.auth.users()}
     except CoordError as error:
@@ -75,5 +103,5 @@ def _set_user(client: coord.Client, name: str, password: str) -> None:
     if name in known:
         client.auth.set_password(name, password)
     else:
-        client.auth.add_user(name, password, [name])
+        client.auth.add_user(name, password, roles)
     click.echo(f"the password of {name} is set")

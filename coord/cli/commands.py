@@ -36,6 +36,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
     },
     "Run a cluster": {
         "up": ("up:up", "Run a local cluster, for development."),
+        "server": ("server:server", "Prepare a secure server, and connect programs to it."),
         "serve": ("serve:serve", "Run one member."),
         "embedded": ("embedded:embedded", "Show or stop the embedded store of this machine."),
         "gateway": ("gateway:gateway", "Serve the API of etcd v3."),

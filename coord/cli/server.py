@@ -1,0 +1,356 @@
+"""`coord server`: prepares a machine, and hands out its connections."""
+
+import functools
+import os
+import secrets
+import shutil
+import socket
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import click
+
+import coord
+from coord.certificates.certificate import read_certificate
+from coord.certificates.folder import AUTHORITY, CertificateFolder
+from coord.certificates.hosts import plain_host
+from coord.certificates.issuer import make_authority
+from coord.cli.backup_source import PathOrUrl, point_options
+from coord.cli.cert import AUTHORITY_DAYS
+from coord.cli.console_process import check_installed
+from coord.cli.founding import add_users
+from coord.cli.output import Format, print_json, write_out
+from coord.cli.settings_file import read_settings
+from coord.client.url import file_text, read_connection, url_text
+from coord.errors import CoordError, Misuse, NotDone, Refused, Unavailable
+from coord.machine import writer
+from coord.machine.layout import USERS, Machine
+from coord.machine.plan import PORT, Entry, Server, plan
+from coord.machine.services import systemctl
+from coord.process.directory_sync import sync_directory_at
+
+_START_MS = 60_000
+
+
+def root_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--root`, passed as `machine`."""
+    return click.option(
+        "--root", "machine", metavar="FOLDER", envvar="COORD_ROOT", default="/",
+        callback=lambda _context, _parameter, value: Machine(value),
+        help="Keep all files under this folder instead of /, add no system users, and call only "
+        "a systemctl in its bin/. Default: COORD_ROOT, else /.",
+    )(command)  # fmt: skip
+
+
+def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options for what runs beside the member, passed as `services`: fields of `Server`."""
+
+    @click.option(
+        "-A", "--app", metavar="MODULE[:APP]", default="",
+        help="Run a worker for all queues of this application.",
+    )  # fmt: skip
+    @click.option(
+        "--app-dir", metavar="FOLDER", type=click.Path(path_type=Path), default="/srv/app",
+        show_default=True, help="The folder of that application.",
+    )  # fmt: skip
+    @click.option(
+        "--space", default="coord/", show_default=True, help="Job space of that application."
+    )
+    @click.option(
+        "--backup", metavar="PLACE", default="",
+        help="Folder or URL of the continuous backup. Default: /var/backups/coord-continuous.",
+    )  # fmt: skip
+    @functools.wraps(command)
+    def run(*args: Any, app: str, app_dir: Path, space: str, backup: str, **others: Any) -> Any:
+        if app and not app_dir.is_dir():
+            raise click.UsageError(f"{app_dir} is no folder; name that of {app} with --app-dir")
+        services = {"app": app, "app_dir": app_dir.absolute(), "space": space, "backup": backup}
+        return command(*args, services={**services, "has_console": _has_console()}, **others)
+
+    return run
+
+
+@click.group(name="server")
+def server() -> None:
+    """Prepare a machine for production, and connect programs to it.
+
+    \b
+    Example:
+        coord server set-up --host 10.0.0.1 --dry-run
+    """
+
+
+@server.command(name="set-up")
+@click.option(
+    "--host", help="The name or IP address at which others reach this machine. Needed only once."
+)
+@click.option("--name", help="Name of the member. Default: n1.")
+@click.option(
+    "--port", type=click.IntRange(1, 65_000),
+    help=f"Port for members. Clients use the next, and the console PORT + 69. Default: {PORT}.",
+)  # fmt: skip
+@service_options
+@click.option(
+    "--from", "source", metavar="BACKUP", type=PathOrUrl(exists=True),
+    help="Begin with the data of `coord snapshot save` or of a continuous backup.",
+)  # fmt: skip
+@point_options
+@click.option("--dry-run", is_flag=True, help="Only show what would be written.")
+@root_option
+def set_up(
+    machine: Machine,
+    host: str | None,
+    name: str | None,
+    port: int | None,
+    services: dict[str, Any],
+    source: str | None,
+    dry_run: bool,
+    **point: Any,
+) -> None:
+    """Make this machine a server with TLS, log-ins, a backup, the console and a worker.
+
+    The command writes certificates, a connection file for each user, settings and the units of
+    systemd, and starts the services. Log-ins are required before the member first listens.
+
+    It only adds what is missing, so you can repeat it, also to add a worker. It changes no file
+    that exists. To add a machine to a cluster, use `coord member invite` instead.
+
+    \b
+    Example:
+        coord server set-up --host 10.0.0.1 --dry-run
+    """
+    if machine.is_real and not dry_run and os.geteuid() != 0:
+        raise click.UsageError("run it as root, or choose another folder with --root")
+    if source is None and any(
+        point.get(each) is not None for each in ("until", "revision", "cluster")
+    ):
+        raise click.UsageError("--until, --revision and --cluster need --from")
+    wanted = _wanted(machine, host, name, port, services)
+    data = machine.data(wanted.name)
+    unfinished = data.with_name(f"{data.name}.new")
+    is_new = _needs_data(machine, wanted, unfinished)
+    if source is not None and not is_new:
+        raise Misuse(
+            f"{data} has data already. Leave out --from, or replace them: coord member restore"
+        )
+    if is_new:
+        _refuse_unusable_ports(wanted)
+    entries = plan(machine, wanted)
+    _show(entries, dry_run=dry_run)
+    if dry_run:
+        return
+    if is_new:
+        writer.make_folder(data.parent)
+        unfinished.mkdir(mode=0o700, exist_ok=True)
+    writer.write(machine, entries)
+    if is_new:
+        _create_data(machine, wanted, unfinished, source, point)
+    if start(machine, wanted):
+        _wait_until_serving(machine, wanted)
+    click.echo("\n".join(_next_steps(machine, wanted)))
+
+
+def prepare(machine: Machine, wanted: Server, *, dry_run: bool = False) -> None:
+    """Show the files of a server, and write those that are missing."""
+    entries = plan(machine, wanted)
+    _show(entries, dry_run=dry_run)
+    if not dry_run:
+        writer.write(machine, entries)
+
+
+def start(machine: Machine, wanted: Server) -> bool:
+    """Enable and start the services; return False if the machine has no systemd."""
+    systemctl(machine, "daemon-reload")
+    return all([systemctl(machine, "enable", "--now", unit) for unit in wanted.services])
+
+
+def _has_console() -> bool:
+    try:
+        check_installed()
+    except Misuse as error:
+        click.echo(f"coord: left out, since {error}", err=True)
+        return False
+    return True
+
+
+def _wanted(
+    machine: Machine, host: str | None, name: str | None, port: int | None, services: dict[str, Any]
+) -> Server:
+    """Return the server that the options describe, with all that the machine has already."""
+    typed = {"name": name, "host": host and plain_host(host), "port": port}
+    known = _known(machine)
+    for option, value in typed.items():
+        if value is not None and known.get(option, value) != value:
+            raise Misuse(f"this machine is prepared with --{option} {known[option]}, which stays")
+    given = {"name": "n1", **known, **{key: value for key, value in typed.items() if value}}
+    if "host" not in given:
+        raise click.UsageError("give --host: the name or IP address at which others reach this one")
+    folder = CertificateFolder(machine.tls)
+    own = folder.certificate_file("member")
+    if own.exists() and given["host"] not in read_certificate(own.read_bytes()).hosts:
+        raise Misuse(f"{own} is not valid for {given['host']}; delete it to get a new one")
+    if folder.certificate_file(AUTHORITY).exists():
+        authority = folder.read(AUTHORITY)
+    else:
+        authority = make_authority(datetime.now(UTC).replace(microsecond=0), AUTHORITY_DAYS)
+    passwords = machine.passwords()
+    if not _has_data(machine.data(given["name"])):  # a later password would be unknown to the data
+        passwords = {user: secrets.token_urlsafe(24) for user in USERS} | passwords
+    return Server(authority=authority, passwords=passwords, **given, **services)
+
+
+def _known(machine: Machine) -> dict[str, Any]:
+    """Return the name, host and port of the machine's member, if it has one."""
+    if (name := machine.member_name()) is None:
+        return {}
+    if not machine.connection("root").exists():
+        raise Misuse(
+            f"{machine.settings(name)} is of a member that this command has not prepared. To keep "
+            "its data, save them with `coord snapshot save`, stop it, move its settings and data "
+            "folder away, and give the file to --from"
+        )
+    settings = read_settings(str(machine.settings(name)), "serve")
+    peer = str(settings.get("advertise-peer") or settings.get("listen-peer"))
+    return {"name": name, "host": plain_host(peer), "port": int(peer.rpartition(":")[2])}
+
+
+def _has_data(folder: Path) -> bool:
+    return folder.is_dir() and any(each.name != "lost+found" for each in folder.iterdir())
+
+
+def _needs_data(machine: Machine, wanted: Server, unfinished: Path) -> bool:
+    """Tell whether the member's data are yet to be made; refuse foreign and lost ones."""
+    data, is_prepared = machine.data(wanted.name), machine.settings(wanted.name).exists()
+    if _has_data(data):
+        if not is_prepared:
+            raise Misuse(f"{data} has data without settings; move it away, and give it to --from")
+        return False
+    if is_prepared and not unfinished.exists():
+        raise Misuse(
+            f"the data in {data} are gone. Get them from the other members with `coord member "
+            "rejoin`, or from a backup with `coord member restore`"
+        )
+    if data.is_mount():
+        raise Misuse(f"{data} is the root of a volume; mount that at {data.parent} instead")
+    return True
+
+
+def _refuse_unusable_ports(wanted: Server) -> None:
+    family = socket.AF_INET6 if ":" in wanted.listen_host else socket.AF_INET
+    for port in wanted.ports:
+        try:
+            socket.create_server((wanted.listen_host, port), family=family).close()
+        except OSError as error:
+            why = os.strerror(error.errno or 0)
+            raise Misuse(
+                f"cannot listen on port {port} of {wanted.listen_host}: {why}. "
+                "--host must be a name or an address of this machine, and --port chooses others"
+            ) from error
+
+
+def _show(entries: list[Entry], *, dry_run: bool) -> None:
+    new, width = writer.missing(entries), max(len(str(each.path)) for each in entries)
+    for entry in entries:
+        verb = "keep" if entry not in new else "would write" if dry_run else "write"
+        click.echo(f"{verb:<{11 if dry_run else 5}} {entry.path!s:<{width}}  {entry.purpose}")
+
+
+def _create_data(
+    machine: Machine, wanted: Server, unfinished: Path, source: str | None, point: dict[str, Any]
+) -> None:
+    """Make the data beside their place, so that no member ever starts on them without log-ins."""
+    folder = unfinished / "data"
+    shutil.rmtree(folder, ignore_errors=True)  # of an interrupted run
+    if source is not None:
+        from coord.cli import snapshot  # slow to import
+
+        restore = functools.partial(
+            click.get_current_context().invoke,
+            snapshot.restore,
+            source=source,
+            name=wanted.name,
+            data_dir=folder,
+            initial_cluster=f"{wanted.name}={wanted.peer}",
+            **point,
+        )
+        try:
+            restore(new_root_password_file=str(machine.connection("root")))
+        except Refused:  # it has no user root, as that of an embedded store
+            shutil.rmtree(folder, ignore_errors=True)
+            restore()
+    add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
+    writer.hand_over(machine, folder)
+    folder.replace(machine.data(wanted.name))
+    sync_directory_at(unfinished.parent)
+    unfinished.rmdir()
+
+
+def _wait_until_serving(machine: Machine, wanted: Server) -> None:
+    try:
+        with coord.connect(str(machine.connection("root")), timeout_ms=_START_MS) as client:
+            client.auth.status()
+    except CoordError as error:
+        raise NotDone(
+            f"the member does not serve: {error}; see journalctl -u coord@{wanted.name}"
+        ) from error
+
+
+def _next_steps(machine: Machine, wanted: Server) -> list[str]:
+    console = f"{wanted.page}, user console; coord server connection console --only-password"
+    return [
+        f"\n{wanted.name} is prepared at {wanted.client}, with TLS and log-ins",
+        f"commands here:  export COORD_ENDPOINTS={machine.connection('root')}",
+        "programs:       coord server connection app --out app.conn",
+        *([f"console:        {console}"] if wanted.has_console else []),
+    ]
+
+
+@server.command(name="connection")
+@click.argument("user", type=click.Choice(list(USERS)))
+@click.option(
+    "--out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False),
+    help="Write a connection file that only you can read, instead of printing a URL.",
+)  # fmt: skip
+@click.option("--only-password", is_flag=True, help="Print the password, as for the console.")
+@write_out()
+@root_option
+def connection(
+    machine: Machine, user: str, out: Path | None, only_password: bool, form: Format
+) -> None:
+    """Print the one value that connects a program as USER, for its COORD_ENDPOINTS.
+
+    It has the addresses of all present members, the user's password, and the authority to trust.
+    Keep it as secret as a password.
+    """
+    file = machine.connection(user)
+    if not file.exists():
+        raise Misuse(f"{file} is missing; run this on a machine of `coord server set-up`")
+    if out is not None and only_password:
+        raise click.UsageError("--out and --only-password are mutually exclusive")
+    url, password = read_connection(str(file)), machine.passwords()[user]
+    if only_password:
+        print_json({"password": password}) if form is Format.JSON else click.echo(password)
+        return
+    addresses = _client_addresses(file, url.addresses)
+    parts = (addresses, url.access["user"] or "", password, (machine.tls / "ca.crt").read_text())
+    if out is None:
+        print_json({"url": url_text(*parts)}) if form is Format.JSON else click.echo(
+            url_text(*parts)
+        )
+        return
+    path = out.absolute()
+    writer.put(machine, Entry(path, "", file_text(*parts).encode(), 0o600, owner=""))
+    print_json({"file": str(path)}) if form is Format.JSON else click.echo(
+        f"COORD_ENDPOINTS={path}"
+    )
+
+
+def _client_addresses(file: Path, known: tuple[str, ...]) -> tuple[str, ...]:
+    try:
+        with coord.connect(str(file), timeout_ms=5_000) as client:
+            return tuple(each.client for each in client.status().members if each.client) or known
+    except Unavailable as error:
+        click.echo(f"coord: only the addresses in {file} are included: {error}", err=True)
+        return known

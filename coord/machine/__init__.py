@@ -1,0 +1,8 @@
+"""A machine that runs a member, workers and the console as services of systemd.
+
+layout    where its settings, certificates, connection files and units lie
+plan      the files of a new server, as values
+writer    creates those that are missing
+services  calls systemctl
+units/    copies of deploy/systemd, from which the plan makes the machine's own
+"""

@@ -1,0 +1,94 @@
+"""Where the files of a prepared machine lie, and who its users are."""
+
+from pathlib import Path
+
+import attrs
+
+from coord.client.credentials import read_password
+from coord.errors import ErrorCode, Misuse
+
+MEMBER_ACCOUNT, WORKER_ACCOUNT, CONSOLE_ACCOUNT = "coord", "coord-worker", "coord-console"
+"""The system users. There are three, so that no job or page can read the member's key and data."""
+
+PROGRAMS_ROLE = "programs"
+"""The role for the keys of an application outside its job space."""
+USERS = {
+    "root": ("root",),
+    "app": ("operator", PROGRAMS_ROLE),
+    "worker": (
+        "worker",
+        "operator",
+        PROGRAMS_ROLE,
+    ),  # it stores the schedules that its code declares
+    "console": ("operator",),
+    "backup": ("root",),
+}
+"""The users of the cluster, and their roles."""
+PAGE = "page"
+"""The connection of the console's process, which has no user: people log in on the page."""
+
+
+@attrs.frozen
+class Machine:
+    """The paths of a machine, under a folder that stands for `/`."""
+
+    root: Path = attrs.field(default=Path("/"), converter=lambda path: Path(path).absolute())
+
+    @property
+    def is_real(self) -> bool:
+        """Whether the root is `/`. Only then are system users, owners and systemd touched."""
+        return self.root == Path("/")
+
+    @property
+    def etc(self) -> Path:
+        """The folder of settings and connection files."""
+        return self.root / "etc/coord"
+
+    @property
+    def tls(self) -> Path:
+        """The folder of the certificates `ca`, `member` and `console`, and their keys."""
+        return self.etc / "tls"
+
+    @property
+    def units(self) -> Path:
+        """The folder of systemd's units."""
+        return self.root / "etc/systemd/system"
+
+    @property
+    def backups(self) -> Path:
+        """The default place of the continuous backup."""
+        return self.root / "var/backups/coord-continuous"
+
+    def settings(self, name: str) -> Path:
+        """Return the settings file of a member."""
+        return self.etc / f"{name}.toml"
+
+    def data(self, name: str) -> Path:
+        """Return the data folder of a member."""
+        return self.root / "var/lib/coord" / name
+
+    def connection(self, user: str) -> Path:
+        """Return the connection file of a user of the cluster."""
+        return self.etc / f"{user}.conn"
+
+    def member_name(self) -> str | None:
+        """Return the name of the member that has a settings file here; None if there is none.
+
+        Raises:
+            Misuse: there are several.
+        """
+        files = sorted(self.etc.glob("*.toml"))
+        names = [file.stem for file in files if not file.name.startswith("worker-")]
+        if len(names) > 1:
+            detail = f"{self.etc} has the settings of several members: {', '.join(names)}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        return names[0] if names else None
+
+    def passwords(self) -> dict[str, str]:
+        """Return the passwords of those users that have a connection file here.
+
+        Raises:
+            Misuse: a file cannot be read.
+        """
+        files = {user: self.connection(user) for user in USERS}
+        return {user: read_password(str(file)) for user, file in files.items() if file.exists()}

@@ -1,0 +1,261 @@
+"""The files and services of a server. Nothing is written here."""
+
+import ipaddress
+import json
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from importlib import resources
+from pathlib import Path
+
+import attrs
+
+from coord.certificates.issuer import Pair, issue_member, issue_server
+from coord.client.url import file_text
+from coord.errors import ErrorCode, Misuse
+from coord.machine.layout import CONSOLE_ACCOUNT, MEMBER_ACCOUNT, PAGE, WORKER_ACCOUNT, Machine
+
+PORT = 7411
+CERTIFICATE_DAYS = 365
+_CONSOLE_OFFSET = 69  # 7480 beside 7411
+_GRACE_S = 60  # TimeoutStopSec of the worker's unit leaves room for it
+_READERS = {"worker": WORKER_ACCOUNT, "backup": MEMBER_ACCOUNT}
+_LOOPBACK = ("localhost", "127.0.0.1", "::1")
+
+
+@attrs.frozen
+class Entry:
+    """A file, or a folder if it has no content; `owner` is a system user, or "" for this one."""
+
+    path: Path
+    purpose: str
+    content: bytes | None = attrs.field(default=None, repr=False)
+    mode: int = 0o644
+    owner: str = "root"
+
+
+@attrs.frozen(kw_only=True)
+class Server:
+    """What a machine shall run.
+
+    Attributes:
+        name: name of its member.
+        host: the name or IP address at which others reach it.
+        authority: signs its certificates.
+        passwords: of the cluster's users, by name.
+        port: for other members. Clients use the next one.
+        join: peer addresses of a running cluster. Without them, the member only starts from a
+            data folder that exists: a lost disk must not become an empty store without log-ins.
+        others: client addresses of the other members.
+        app: the application of its worker; "" for no worker.
+        app_dir: the worker's folder.
+        space: the job space of the console.
+        backup: folder or URL of the continuous backup; "" for the machine's default.
+        has_console: whether it serves the console.
+    """
+
+    name: str
+    host: str
+    authority: Pair = attrs.field(repr=False)
+    passwords: Mapping[str, str] = attrs.field(repr=False)
+    port: int = PORT
+    join: tuple[str, ...] = ()
+    others: tuple[str, ...] = ()
+    app: str = ""
+    app_dir: Path = Path("/srv/app")
+    space: str = "coord/"
+    backup: str = ""
+    has_console: bool = True
+
+    @property
+    def peer(self) -> str:
+        """Its address for members."""
+        return f"tls://{_at(self.host, self.port)}"
+
+    @property
+    def client(self) -> str:
+        """Its address for clients."""
+        return f"tls://{_at(self.host, self.port + 1)}"
+
+    @property
+    def page(self) -> str:
+        """The URL of its console."""
+        return f"https://{_at(self.host, self.port + _CONSOLE_OFFSET)}"
+
+    @property
+    def listen_host(self) -> str:
+        """Where it listens. A name may stand for an address that is not this machine's own."""
+        try:
+            return str(ipaddress.ip_address(self.host))
+        except ValueError:
+            return "0.0.0.0"
+
+    @property
+    def ports(self) -> tuple[int, ...]:
+        """The ports that it listens on."""
+        page = (self.port + _CONSOLE_OFFSET,) if self.has_console else ()
+        return (self.port, self.port + 1, *page)
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """The units to enable, the member first."""
+        return (
+            f"coord@{self.name}",
+            *("coord-backup-follow", "coord-backup-verify.timer", "coord-cert-renew.timer"),
+            *(("coord-console",) if self.has_console else ()),
+            *(("coord-worker@app",) if self.app else ()),
+        )
+
+
+def plan(machine: Machine, server: Server) -> list[Entry]:
+    """Return all files and folders of a server, with new certificates.
+
+    Raises:
+        Misuse: a name or path cannot stand in a unit, or the authority cannot sign.
+    """
+    if not re.fullmatch(r"(?!worker-)\w[\w.-]*", server.name, re.ASCII):
+        raise _misuse(
+            f"name {server.name!r}: it names files and a unit, so it takes only letters, digits "
+            "and . _ -, and must not begin with worker-"
+        )
+    return [
+        *_certificates(machine, server),
+        *_connections(machine, server),
+        *_settings(machine, server),
+        *_units(machine, server),
+    ]
+
+
+def _certificates(machine: Machine, server: Server) -> Iterator[Entry]:
+    authority, hosts = server.authority, (server.host, *_LOOPBACK)
+    now = datetime.now(UTC).replace(microsecond=0)
+    member = issue_member(authority, server.name, hosts, now, CERTIFICATE_DAYS)
+    page = issue_server(authority, "console", hosts, now, CERTIFICATE_DAYS)
+    for name, pair, owner in (
+        ("ca", authority, "root"),
+        ("member", member, MEMBER_ACCOUNT),
+        ("console", page, CONSOLE_ACCOUNT),
+    ):
+        whose = "the authority" if name == "ca" else f"the {name}"
+        yield Entry(machine.tls / f"{name}.key", f"key of {whose}", pair.key, 0o600, owner)
+        yield Entry(machine.tls / f"{name}.crt", f"certificate of {whose}", pair.certificate)
+
+
+def _connections(machine: Machine, server: Server) -> Iterator[Entry]:
+    addresses, authority = (server.client, *server.others), server.authority.certificate.decode()
+    for user, password in server.passwords.items():
+        text = file_text(addresses, user, password, authority).encode()
+        owner = _READERS.get(user, "root")
+        yield Entry(machine.connection(user), f"connection of the user {user}", text, 0o600, owner)
+    text = file_text(addresses, "", "", authority).encode()
+    yield Entry(machine.connection(PAGE), "connection of the console, without a user", text)
+
+
+def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
+    certificate, key = machine.tls / "member.crt", machine.tls / "member.key"
+    member: dict[str, object] = {
+        "listen-peer": f"tls://{_at(server.listen_host, server.port)}",
+        "listen-client": f"tls://{_at(server.listen_host, server.port + 1)}",
+        "advertise-peer": server.peer,
+        "advertise-client": server.client,
+        **({"join": ",".join(server.join)} if server.join else {}),
+        # Clients log in with passwords; only members need certificates.
+        "cert-file": certificate,
+        "key-file": key,
+        "peer-cert-file": certificate,
+        "peer-key-file": key,
+        "peer-trusted-ca-file": machine.tls / "ca.crt",
+    }
+    yield Entry(machine.settings(server.name), "settings of the member", _toml("serve", member))
+    backup = _variables(COORD_ENDPOINTS=machine.connection("backup"))
+    yield Entry(machine.etc / "backup.env", "variables of the backup", backup, 0o600)
+    if "://" not in server.backup:
+        folder = Path(_backup_place(machine, server))
+        yield Entry(folder, "continuous backup", None, 0o700, MEMBER_ACCOUNT)
+    if server.has_console:
+        console = _variables(
+            COORD_ENDPOINTS=machine.connection(PAGE),
+            COORD_SPACE=server.space,
+            LISTEN=_at(server.listen_host, server.port + _CONSOLE_OFFSET),
+            NAME=server.host,
+        )
+        yield Entry(machine.etc / "console.env", "variables of the console", console, 0o600)
+    if server.app:
+        worker = {"app": server.app, "queues": "*", "grace": _GRACE_S}
+        text = _toml("worker", {**worker, "endpoints": machine.connection("worker")})
+        yield Entry(machine.etc / "worker-app.toml", "settings of the worker", text)
+
+
+def _units(machine: Machine, server: Server) -> Iterator[Entry]:
+    place = _backup_place(machine, server)
+    changes = {
+        "/opt/coord/bin/coord": _program(machine),
+        "/etc/coord": _plain(machine.etc),
+        "/var/lib/coord": _plain(machine.data(server.name).parent),
+        "RequiresMountsFor=/var/backups/coord-continuous\n": (
+            "" if "://" in place else f"RequiresMountsFor={place}\n"
+        ),
+        "/var/backups/coord-continuous": place,
+        "/srv/app": _plain(server.app_dir),
+        # Units stop in the reverse order, so the member still takes the results of the last jobs.
+        "After=network-online.target": f"After=network-online.target coord@{server.name}.service",
+    }
+    wanted = {re.sub(r"@.*|\.timer", "", each) for each in server.services}
+    files = (resources.files(__package__) / "units").iterdir()
+    for file in sorted(files, key=lambda file: file.name):
+        if re.sub(r"@?\.\w+$", "", file.name) not in wanted:
+            continue
+        is_member = file.name == "coord@.service"
+        found = [old for old in changes if not (is_member and old.startswith("After="))]
+        text = re.sub(
+            "|".join(map(re.escape, found)), lambda old: changes[old[0]], file.read_text()
+        )
+        yield Entry(machine.units / file.name, "unit", text.encode())
+
+
+def _backup_place(machine: Machine, server: Server) -> str:
+    is_url = "://" in server.backup
+    return _plain(server.backup if is_url else Path(server.backup or machine.backups).absolute())
+
+
+def _program(machine: Machine) -> str:
+    """Return the command of the installation that runs this code."""
+    python = Path(sys.executable)
+    for path in (python, python.resolve(), Path(__file__)):
+        if machine.is_real and path.parts[1] in ("home", "root"):
+            raise _misuse(
+                f"services cannot run {path}, which is in a home folder; install coord with the "
+                "system's Python: python3 -m venv /opt/coord"
+            )
+    script = python.with_name("coord")
+    return _plain(script) if script.exists() else f"{_plain(python)} -m coord.cli"
+
+
+def _plain(value: object) -> str:
+    """Return a value for a unit or a file of variables, where it stands without quotes."""
+    if not re.fullmatch(r"[^\s%$'\"\\;#]*", text := str(value)):
+        raise _misuse(
+            f"{text!r} cannot stand in a unit: it has a space, a quote or one of % $ \\ ; #"
+        )
+    return text
+
+
+def _variables(**values: object) -> bytes:
+    return "".join(f"{name}={_plain(value)}\n" for name, value in values.items()).encode()
+
+
+def _toml(table: str, values: Mapping[str, object]) -> bytes:
+    lines = (
+        f"{name} = {json.dumps(value, default=str, ensure_ascii=False)}\n"
+        for name, value in values.items()
+    )
+    return f"[{table}]\n{''.join(lines)}".encode()
+
+
+def _at(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _misuse(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -1,0 +1,91 @@
+"""Writes the files of a machine, each whole or not at all, with its owner and mode."""
+
+import os
+import shutil
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from coord.client.url import file_text, read_connection
+from coord.machine.layout import MEMBER_ACCOUNT, PAGE, USERS, Machine
+from coord.machine.plan import Entry
+from coord.machine.services import run
+from coord.process.directory_sync import sync_directory_at
+from coord.process.file_sync import sync_file
+
+
+def missing(entries: Iterable[Entry]) -> list[Entry]:
+    """Return the entries that `write` would create."""
+    given = list(entries)
+    absent = {entry.path for entry in given if not os.path.lexists(entry.path)}
+    # A key is written before its certificate. Alone, it is left from an interrupted run.
+    absent |= {path.with_suffix(".key") for path in absent if path.suffix == ".crt"}
+    return [entry for entry in given if entry.path in absent]
+
+
+def write(machine: Machine, entries: Sequence[Entry]) -> None:
+    """Create the entries that are missing, and the system users that own them.
+
+    Raises:
+        NotDone: a system user cannot be added.
+        OSError: a file cannot be written; those before it stay, and the call can be repeated.
+    """
+    if machine.is_real:
+        for account in sorted({entry.owner for entry in entries} | {MEMBER_ACCOUNT}):
+            _add_account(account)
+    for entry in missing(entries):
+        put(machine, entry)
+
+
+def put(machine: Machine, entry: Entry) -> None:
+    """Create or replace one entry."""
+    make_folder(entry.path.parent)
+    fresh = entry.path.with_name(f".{entry.path.name}.new")
+    if entry.content is None:
+        fresh.mkdir(mode=0o700, exist_ok=True)
+    else:
+        fresh.unlink(missing_ok=True)
+        with open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(entry.content)
+            file.flush()
+            sync_file(file.fileno())
+    if machine.is_real and entry.owner:
+        shutil.chown(fresh, entry.owner, entry.owner)
+    fresh.chmod(entry.mode)
+    fresh.replace(entry.path)
+    sync_directory_at(entry.path.parent)
+
+
+def make_folder(path: Path) -> None:
+    """Create a folder and its parents such that every service can enter, whatever the umask."""
+    if not path.is_dir():
+        make_folder(path.parent)
+        path.mkdir()
+        path.chmod(0o755)
+
+
+def hand_over(machine: Machine, folder: Path) -> None:
+    """Give a folder and all in it to the member's system user."""
+    if machine.is_real:
+        for path in (*folder.rglob("*"), folder):
+            if not path.is_symlink():
+                shutil.chown(path, MEMBER_ACCOUNT, MEMBER_ACCOUNT)
+
+
+def set_addresses(machine: Machine, addresses: Sequence[str]) -> None:
+    """Give the machine's connection files these client addresses, and its present authority."""
+    authority, passwords = (machine.tls / "ca.crt").read_text(), machine.passwords()
+    for name in (*USERS, PAGE):
+        if (path := machine.connection(name)).exists():
+            user = read_connection(str(path)).access.get("user") or ""
+            text = file_text(addresses, user, passwords.get(name, ""), authority).encode()
+            owner = path.owner() if machine.is_real else ""
+            put(machine, Entry(path, "", text, path.stat().st_mode & 0o777, owner))
+
+
+def _add_account(name: str) -> None:
+    import pwd  # not on Windows
+
+    try:
+        pwd.getpwnam(name)
+    except KeyError:
+        run("useradd", "--system", "--user-group", "--no-create-home", "--shell=/bin/false", name)
