@@ -7,10 +7,10 @@ from urllib.parse import quote
 from attrs import evolve, field, frozen
 
 from coord.celery.keys import space_prefix
-from coord.client.credentials import URL_STARTS, Access
+from coord.client.credentials import Access
 from coord.client.url import DEFAULT_PORT as DEFAULT_PORT
 from coord.client.url import SCHEMES as SCHEMES
-from coord.client.url import parse_url
+from coord.client.url import is_url, parse_url
 
 _SSL_OPTIONS = {"ca_certs": "cacert", "certfile": "cert", "keyfile": "key"}
 """Names of the files in Celery's `broker_use_ssl`, there also with the prefix "ssl_"."""
@@ -64,7 +64,7 @@ class Address:
 def is_coord_url(setting: object) -> bool:
     """Whether a setting is a URL of coord, or a list that begins with one."""
     first = setting[0] if isinstance(setting, list | tuple) and setting else setting
-    return isinstance(first, str) and first.startswith(URL_STARTS)
+    return isinstance(first, str) and is_url(first)
 
 
 def connection_address(connection: Any, scheme: str = "coord") -> Address:

@@ -22,11 +22,11 @@ from coord.client.credentials import (
     PASSWORD_FILE,
     USER,
     Access,
-    lasting_path,
     read_password,
     set_variables,
 )
 from coord.client.settings import ENDPOINTS_VARIABLE, endpoints_from
+from coord.process.text_files import lasting_path
 
 R = TypeVar("R")
 

@@ -39,10 +39,10 @@ def unpacked(
     return ",".join(url.addresses), completed(access, url.access)
 
 
-def completed(access: Access, of_url: Access) -> Access:
+def completed(access: Access, of_url: Mapping[str, Any]) -> Access:
     """Return `access` with what it leaves open from a URL; no user gets another's password."""
     given: dict[str, Any] = {name: value for name, value in access.items() if value is not None}
-    taken: dict[str, Any] = dict(of_url)
+    taken = dict(of_url)
     is_other = "token" in given or given.get("user") not in (None, taken.get("user"))
     if is_other or given.keys() & {"password", "password_file"}:
         taken.pop("password", None)

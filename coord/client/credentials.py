@@ -4,7 +4,6 @@ Passwords come from a file or the environment, never from the command line, whic
 machine can read.
 """
 
-import os
 from collections.abc import Mapping, MutableMapping
 from typing import TypedDict
 
@@ -13,7 +12,7 @@ import attrs
 from coord.auth.names import normal_name
 from coord.auth.tokens import Token, parse
 from coord.errors import ErrorCode, Misuse
-from coord.process.text_files import read_text_file
+from coord.process.text_files import lasting_path, read_text_file
 from coord.transport.settings import TlsFiles
 
 USER = "COORD_USER"
@@ -25,8 +24,7 @@ CERT = "COORD_CERT"
 KEY = "COORD_KEY"
 SKIP_VERIFY = "COORD_INSECURE_SKIP_TLS_VERIFY"
 
-URL_STARTS = ("coord://", "coords://")
-FILE_BYTES_MAX = 65_536  # a connection file also holds certificates
+_PASSWORD_BYTES_MAX = 65_536  # a connection file also holds certificates
 
 _TRUE = ("1", "true", "yes", "on", "t", "y")
 _NAME_USER = f"user=, --user or {USER}"
@@ -165,23 +163,15 @@ def read_password(path: str) -> str:
     Raises:
         Misuse: the file cannot be read, or its first line is empty.
     """
-    text = read_text_file(path, FILE_BYTES_MAX)
-    if text.lstrip().lower().startswith(URL_STARTS):
-        from coord.client.url import parse_url  # few clients need it
+    password = read_text_file(path, _PASSWORD_BYTES_MAX).partition("\n")[0]
+    if "://" in password:
+        from coord.client.url import is_url, parse_url  # few clients need it
 
-        password = parse_url(text.lstrip().partition("\n")[0]).access.get("password")
-    else:
-        password = text.partition("\n")[0]
+        if is_url(password):
+            password = parse_url(password).access.get("password", "")
     if not password:
         raise _misuse(f"{path}: no password on its first line")
     return password
-
-
-def lasting_path(path: str) -> str:
-    """Return the path at which any process can read a file again; "" for a pipe or descriptor."""
-    path = os.path.abspath(path)
-    is_descriptor = path.startswith(("/dev/stdin", "/dev/fd/", "/proc/"))
-    return path if os.path.isfile(path) and not is_descriptor else ""
 
 
 def _path(given: str | None, named: str | None) -> str:

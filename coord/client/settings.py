@@ -10,7 +10,7 @@ import attrs
 
 from coord.client.channel import LoopDialer, new_dialer
 from coord.client.clock import boot_s
-from coord.client.credentials import URL_STARTS, Credentials
+from coord.client.credentials import Credentials
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
 
@@ -116,7 +116,8 @@ def connection_value(given: object, environment: Mapping[str, str]) -> str:
         return os.path.abspath(given)
     text = given.strip() if isinstance(given, str) else ""
     is_file = text.startswith(("/", "./", "../", "~/")) or text.endswith(".conn")
-    return text if text.lower().startswith(URL_STARTS) or (is_file and "://" not in text) else ""
+    is_url = text.lower().startswith(("coord://", "coords://"))
+    return text if is_url or (is_file and "://" not in text) else ""
 
 
 def endpoints_from(

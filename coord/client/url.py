@@ -12,18 +12,18 @@ import base64
 import os
 import re
 import textwrap
-from collections.abc import Iterable
-from typing import Any, cast
+from collections.abc import Iterable, Mapping
+from typing import Any
 from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
 import attrs
 
-from coord.client.credentials import FILE_BYTES_MAX, URL_STARTS, Access, lasting_path
 from coord.errors import ErrorCode, Misuse
-from coord.process.text_files import read_text_file
+from coord.process.text_files import lasting_path, read_text_file
 
 SCHEMES = ("coord", "coords")
 DEFAULT_PORT = 7412
+_FILE_BYTES_MAX = 65_536
 _FILE_OPTIONS = ("cacert", "cert", "key")
 _BEGIN, _END = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
 
@@ -41,13 +41,19 @@ class ConnectionUrl:
 
     hosts: tuple[str, ...]
     is_tls: bool
-    access: Access = attrs.field(repr=False)
+    access: Mapping[str, Any] = attrs.field(repr=False)
     path: str = ""
 
     @property
     def addresses(self) -> tuple[str, ...]:
         """Its hosts with the schemes of the transport."""
         return tuple(f"{'tls' if self.is_tls else 'tcp'}://{host}" for host in self.hosts)
+
+
+def is_url(text: str) -> bool:
+    """Tell whether a text begins as one of these URLs."""
+    scheme, found, _ = text.lstrip().partition("://")
+    return bool(found) and scheme.lower() in SCHEMES
 
 
 def url_text(addresses: Iterable[str], user: str, password: str, authority: str = "") -> str:
@@ -70,12 +76,12 @@ def read_connection(value: str) -> ConnectionUrl:
     Raises:
         Misuse: the file cannot be read, or the URL is malformed or has no host.
     """
-    if value.lower().startswith(URL_STARTS):
+    if is_url(value):
         return _of_cluster(value)
     path = os.path.expanduser(value)
-    first, _, rest = read_text_file(path, FILE_BYTES_MAX).strip().partition("\n")
-    if not first.lower().startswith(URL_STARTS):
-        raise _misuse(f"{path} is no connection file: it does not begin with coords://")
+    first, _, rest = read_text_file(path, _FILE_BYTES_MAX).partition("\n")
+    if not is_url(first):
+        raise _misuse(f"{path} is no connection file: its first line does not begin with coords://")
     try:
         url = _of_cluster(first)
     except Misuse as error:
@@ -89,7 +95,7 @@ def read_connection(value: str) -> ConnectionUrl:
         access["cacert"] = lasting or rest[rest.index(_BEGIN) :]
     if lasting and access.pop("password", None):
         access["password_file"] = lasting
-    return attrs.evolve(url, access=cast(Access, access))
+    return attrs.evolve(url, access=access)
 
 
 def _of_cluster(text: str) -> ConnectionUrl:
@@ -138,7 +144,7 @@ def parse_url(urls: str | Iterable[str]) -> ConnectionUrl:
         if split.password:
             access["password"] = unquote(split.password)
         access.update(_query_access(split.query))
-    return ConnectionUrl(tuple(hosts), is_tls, cast(Access, access), path)
+    return ConnectionUrl(tuple(hosts), is_tls, access, path)
 
 
 def _split(url: str, *, is_first: bool) -> tuple[str, SplitResult]:

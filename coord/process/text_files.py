@@ -5,6 +5,7 @@ refused, because these cannot be recognized reliably; the error names the place.
 """
 
 import codecs
+import os
 import sys
 
 from coord.errors import ErrorCode, Misuse
@@ -44,6 +45,13 @@ def read_text_file(path: str, bytes_max: int) -> str:
     if len(data) > bytes_max:
         raise _misuse(f"{path}: more than {bytes_max} bytes")
     return decode_text(data, path)
+
+
+def lasting_path(path: str) -> str:
+    """Return the path at which any process can read a file again; "" for a pipe or descriptor."""
+    path = os.path.abspath(path)
+    is_descriptor = path.startswith(("/dev/stdin", "/dev/fd/", "/proc/"))
+    return path if os.path.isfile(path) and not is_descriptor else ""
 
 
 def read_text_input() -> str:
