@@ -1,10 +1,11 @@
 """Stands in for systemctl where there is no systemd: starts and stops what unit files say.
 
-Knows start, stop, restart, enable and disable with --now, of services that stay in the foreground.
+Knows start, stop, restart, enable and disable with --now, of services; timers never fire.
 STAND_IN_ROOT holds the units, and takes their logs and process ids.
 """
 
 import os
+import re
 import select
 import shlex
 import signal
@@ -16,13 +17,39 @@ STOP_S = 15.0
 ROOT = Path(os.environ["STAND_IN_ROOT"])
 
 
-def command_of(unit: str) -> list[str]:
-    """Return what a unit starts; one made for an instance goes before the template."""
+def settings_of(unit: str) -> list[tuple[str, str]]:
+    """Return the lines of a unit; one made for an instance goes before the template."""
     template, _, instance = unit.partition("@")
-    files = [ROOT / f"{unit}.service", ROOT / f"{template}@.service"]
+    names = (f"{unit}.service", f"{template}@.service")
+    files = [folder / name for folder in (ROOT, ROOT / "etc/systemd/system") for name in names]
     text = next(file for file in files if file.exists()).read_text()
-    (line,) = (line for line in text.splitlines() if line.startswith("ExecStart="))
-    return shlex.split(line.removeprefix("ExecStart=").replace("%i", instance))
+    return _assignments(text.replace("%i", instance))
+
+
+def _assignments(text: str) -> list[tuple[str, str]]:
+    return re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE)
+
+
+def launch(unit: str) -> subprocess.Popen[bytes]:
+    """Run the command of a unit, which gets none of coord's variables from the caller."""
+    environment = {name: os.environ[name] for name in os.environ if not name.startswith("COORD_")}
+    settings = settings_of(unit)
+    for name, value in settings:
+        if name == "Environment":
+            environment.update(_assignments(value))
+        elif name == "EnvironmentFile" and (value[0] != "-" or Path(value[1:]).exists()):
+            environment.update(_assignments(Path(value.removeprefix("-")).read_text()))
+    words = shlex.split(dict(settings)["ExecStart"])
+    with (ROOT / f"{unit}.log").open("ab") as log:
+        return subprocess.Popen(
+            [re.sub(r"\$\{(\w+)\}", lambda name: environment[name[1]], word) for word in words],
+            cwd=dict(settings).get("WorkingDirectory", "/"),
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
 
 
 def start(unit: str) -> None:
@@ -30,14 +57,9 @@ def start(unit: str) -> None:
     pid_file = ROOT / f"{unit}.pid"
     if pid_file.exists() and is_running(int(pid_file.read_text())):
         return
-    with (ROOT / f"{unit}.log").open("ab") as log:
-        process = subprocess.Popen(
-            command_of(unit),
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
+    process = launch(unit)
+    if ("Type", "oneshot") in settings_of(unit):
+        sys.exit(process.wait())
     pid_file.write_text(str(process.pid))
 
 
@@ -72,6 +94,8 @@ def main() -> None:
     verb, *units = words
     is_now = "--now" in sys.argv
     for unit in units:
+        if unit.endswith(".timer"):
+            continue
         if verb in ("stop", "restart") or (verb == "disable" and is_now):
             stop(unit)
         if verb in ("start", "restart") or (verb == "enable" and is_now):
