@@ -15,14 +15,16 @@ from coord.workers.jobs.options import JobOptions
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 
 
-def without_remarks(data: object) -> object:
-    """Return a mapping without `description`, and keys such as `x-mail` that hold YAML anchors."""
+def without_remarks(data: object, *, has_description: bool = False) -> object:
+    """Return a mapping without keys such as `x-mail` that hold YAML anchors.
+
+    A `description` is a remark too, unless the mapping stands for something that has one.
+    """
     if not isinstance(data, dict):
         return data
     names = {key: str(key).lower() for key in data}
-    return {
-        key: data[key] for key, name in names.items() if name != "description" and name[:2] != "x-"
-    }
+    remark = None if has_description else "description"
+    return {key: data[key] for key, name in names.items() if name != remark and name[:2] != "x-"}
 
 
 def pipeline_from(data: object, catalog: Catalog) -> Pipeline:

@@ -70,7 +70,9 @@ def manifest_from(
         names = set()
         for path, name, entry in _entries(section, top.get(section, {})):
             with at_entry(path, f"{section[:-1]} {name}: "):
-                found[path] = _definition(section, name, _mapping(entry), store, find_pipeline)
+                found[path] = _definition(
+                    section, name, _mapping(entry, section), store, find_pipeline
+                )
                 if found[path].name in names:
                     raise _invalid("its name is given twice")
                 names.add(found[path].name)
@@ -144,15 +146,15 @@ def _entries(section: str, given: object) -> Iterator[tuple[DataPath, str, objec
         return
     for number, each in enumerate(given):
         with at_entry((section, number)):
-            entry = _mapping(each)
+            entry = _mapping(each, section)
             key = next((key for key in entry if str(key).lower() == "name"), None)
             if key is None:
                 raise _invalid(f"an entry in a list of {section} needs a name")
         yield (section, number), str(entry.pop(key)), entry
 
 
-def _mapping(data: object) -> dict[str, Any]:
-    found = without_remarks(data)
+def _mapping(data: object, section: str = "") -> dict[str, Any]:
+    found = without_remarks(data, has_description=section == "schedules")
     if not isinstance(found, dict):
         raise _invalid("it is empty" if data is None else f"expected settings, got {data!r:.40}")
     return found

@@ -100,6 +100,23 @@ def test_only_what_has_left_its_own_source_is_removed_after_asking(coord):
 
 
 @pytest.mark.parametrize("form", ["yaml", "toml", "json"])
+def test_applying_an_export_changes_no_schedule(coord, form):
+    coord.had_a_worker()
+    coord("apply", "shop.yaml")
+    words = ("--title", "=Grüße", "--description", "Approved:\n ticket 4711 ")
+    coord("schedule", "set", "morning", *words, "--jitter", "90s", "--overlap", "queue")
+    coord("schedule", "skip", "morning")
+    for name in ("held", "resting"):
+        coord("schedule", "set", name, "--cron", "0 9 * * 1-5", "--job", "push", "text=007", *words)
+    coord("schedule", "pause", "held")
+    coord("schedule", "pause", "resting", "--until", "2099-01-01")
+    before = coord.stored("coord/schedule/")
+    coord("export", file := f"all.{form}")
+    assert "0 added, 0 changed, 0 removed" in coord("apply", file)
+    assert coord.stored("coord/schedule/") == before
+
+
+@pytest.mark.parametrize("form", ["yaml", "toml", "json"])
 def test_an_export_gives_the_same_elsewhere_and_its_faults_have_lines(coord, form):
     Path("n.yaml").write_text("name: n\nstages: [{name: s, jobs: [{name: push, max_attempts: 5}]}]")
     odd = {"id": 2**63 + 1, "wait_ms": "1e3", "no": "no", "a.b": [1.0, {"ü": '"\n'}]}
