@@ -75,6 +75,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.run": "Run RunState StageState",
         "coord.workers.pipelines.spec": "Collect ForEach Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",
+        "coord.workers.schedules.day_list": "DayPage DueTime",
         "coord.workers.schedules.intervals": "IntervalRecord",
         "coord.workers.schedules.runs": "RunRecord",
         "coord.workers.timetable.calendar": "Calendar",

@@ -135,6 +135,8 @@ from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
 from coord.workers.quotas.store import QuotaStore as QuotaStore
+from coord.workers.schedules.day_list import DayPage as DayPage
+from coord.workers.schedules.day_list import DueTime as DueTime
 from coord.workers.schedules.intervals import IntervalRecord as IntervalRecord
 from coord.workers.schedules.runs import RunRecord as RunRecord
 from coord.workers.schedules.schedule import Backfill as Backfill

@@ -39,9 +39,11 @@ from coord.workers.pipelines.retry_plan import StageRetry
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
+from coord.workers.schedules.day_list import DayPage
 from coord.workers.schedules.edits import Version
 from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.listing import SortBy
 from coord.workers.schedules.manual_runs import Day
 from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
@@ -553,9 +555,32 @@ class ScheduleStore:
     def list(self) -> tuple[Listed, ...]:
         """Return all schedules, by name."""
     def search(
-        self, text: str = ..., *, paused: bool | None = ..., after: str = ..., limit: int = ...
+        self,
+        text: str = ...,
+        *,
+        paused: bool | None = ...,
+        after: str = ...,
+        limit: int = ...,
+        failed: bool = ...,
+        sort: SortBy = ...,
     ) -> SchedulePage:
-        """Return a page of schedules by name, each with its last run."""
+        """Return a page of schedules, each with its last run."""
+    def names(
+        self, text: str = ..., *, paused: bool | None = ..., failed: bool = ...
+    ) -> tuple[str, ...]:
+        """Return the names of all schedules that `search` finds, for an action on many."""
+    def day(
+        self,
+        day: date | str = ...,
+        zone: str = ...,
+        *,
+        text: str = ...,
+        outcomes: Collection[str] = ...,
+        name: str = ...,
+        after: str = ...,
+        limit: int = ...,
+    ) -> DayPage:
+        """Return a page of the due times of all schedules on a day, with what was or will be sent."""
     def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""
     def firings(self, name: str) -> tuple[Fired, ...]:

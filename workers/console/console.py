@@ -32,20 +32,21 @@ class Console:
     feed: LiveFeed
     overviews: OverviewCache
     statistics: StatisticsReader = field()
+    schedules: ScheduleStore = field(init=False)
+    """The schedules; one store for all requests, since it keeps what it has read for days."""
 
     @statistics.default
     def _own_reader(self) -> StatisticsReader:
         return StatisticsReader(self.jobs.site)
 
+    @schedules.default
+    def _own_schedules(self) -> ScheduleStore:
+        return ScheduleStore(self.jobs.client, self.jobs.places, self.jobs.site.timer)
+
     @classmethod
     def of(cls, store: JobStore) -> Self:
         """Return a console for a job store."""
         return cls(store, LiveFeed(store), OverviewCache(store))
-
-    @property
-    def schedules(self) -> ScheduleStore:
-        """The schedules."""
-        return ScheduleStore(self.jobs.client, self.jobs.places, self.jobs.site.timer)
 
     @property
     def gates(self) -> GateStore:

@@ -5,7 +5,6 @@ from typing import Any
 
 from coord.recipes.parts.paging import read_keys
 from coord.workers.console.console import Console
-from coord.workers.console.days import Day
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -18,6 +17,7 @@ from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.manual_runs import timeline_of
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import Schedule
+from coord.workers.timetable.days import Day
 
 DUES_CHECKED = 48  # the first of each day, for whether they had a run
 _WORST_FIRST = (

@@ -5,7 +5,8 @@ gaps, periods, repeats  skips and pauses until a time; edits that would send twi
 requested_runs          runs for a role that may not write to queues
 expiry                  deletes a schedule after its last run
 store, edits            `ScheduleStore`, and edits with their history
-listing                 a page of the schedules that match a search
+listing, message        finds and sorts schedules; the text by which people know one
+day_list, due_times     the due times of all schedules on a day; those of one (no I/O)
 plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision
 runs, manual_runs       the history of runs; runs on request and backfills

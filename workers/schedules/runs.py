@@ -13,7 +13,8 @@ from attrs import frozen
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_keys
-from coord.workers.jobs.intervals import PAGE_RUNS, Fired, read_fired
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.intervals import PAGE_RUNS, Fired, read_fired, started_id
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
@@ -91,11 +92,24 @@ async def read_runs(site: Site, schedule: Schedule, firings: Sequence[Fired]) ->
     return runs
 
 
+async def read_outcomes(site: Site, runs: Sequence[tuple[str, int, str]]) -> list[RunOutcome]:
+    """Return what has come of runs of many schedules, each given by name, number and id."""
+    keys = [site.places.run_outcome(name, number) for name, number, _ in runs]
+    stored = [*map(_stored, await read_keys(site.client, keys))]
+    others = [at for at, outcome in enumerate(stored) if outcome is None]
+    found = iter(await with_each(others, lambda at: _unstored(site, keys[at], runs[at][2])))
+    return [outcome or next(found) for outcome in stored]
+
+
+async def _unstored(site: Site, key: bytes, started: str) -> RunOutcome:
+    # A job that keeps no ending may have ended between the two reads.
+    observed = await _observed(site, started_id(started))
+    return observed or _stored(only(await site.client.get(key))) or _UNKNOWN
+
+
 async def _record(site: Site, schedule: Schedule, fired: Fired, kv: KeyValue | None) -> RunRecord:
-    outcome = _stored(kv) or await _observed(site, fired.job_id)
-    if outcome is None:  # a job that keeps no ending may have ended between the two reads
-        key = site.places.run_outcome(schedule.name, fired.number)
-        outcome = _stored(only(await site.client.get(key))) or _UNKNOWN
+    key = site.places.run_outcome(schedule.name, fired.number)
+    outcome = _stored(kv) or await _unstored(site, key, fired.job_id)
     return RunRecord(
         number=fired.number,
         id=fired.job_id,

@@ -9,7 +9,8 @@ lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove`
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import suppress
-from datetime import datetime
+from datetime import date, datetime
+from functools import cached_property
 from itertools import islice
 from typing import Any
 
@@ -43,6 +44,7 @@ from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
 from coord.workers.schedules import days, gaps, manual_runs
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
+from coord.workers.schedules.day_list import PAGE_DUE_TIMES, DayList, DayPage
 from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
 from coord.workers.schedules.expiry import deleting, expiring, expiry_unix_ms
 from coord.workers.schedules.firing import active_job, read_schedule
@@ -50,7 +52,14 @@ from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.job_settings import as_declared
 from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
-from coord.workers.schedules.listing import PAGE_SCHEDULES, find_matches, last_run
+from coord.workers.schedules.listing import (
+    PAGE_SCHEDULES,
+    Search,
+    SortBy,
+    find_all,
+    find_matches,
+    last_run,
+)
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.outdated import with_outdated
 from coord.workers.schedules.plan import wake_unix_ms
@@ -739,19 +748,24 @@ class ScheduleStore:
         paused: bool | None = None,
         after: str = "",
         limit: int = PAGE_SCHEDULES,
+        failed: bool = False,
+        sort: SortBy = "name",
     ) -> SchedulePage:
-        """Return a page of schedules by name, each with its last run.
+        """Return a page of schedules, each with its last run.
 
         Args:
             text: words that a schedule must all have in its name, title, description, function,
-                queue or tags; case is ignored.
+                queue, tags or arguments, except secret and encoded ones; case is ignored.
             paused: only those that are paused, or only the others; None for all.
+            failed: only those whose last run has failed or expired, or that have missed a due time
+                and not run since.
+            sort: by "name", "title", the "next" due time, or with the last "edited" one first.
             after: the `after` of the previous page.
             limit: how many a page has at most.
         """
         check_whole("limit", limit, 1, 1_000)
         site = manual_runs.site_of(self._desk)
-        found = await find_matches(site, text, paused, after, limit)
+        found = await find_matches(site, Search(text, paused, failed), sort, after, limit)
         names = [kv.key.removeprefix(self.places.specs).decode() for kv in found.specs]
         states = await read_keys(self.client, [self.places.state(name) for name in names])
 
@@ -765,7 +779,50 @@ class ScheduleStore:
             return Summary(listed, await last_run(site, schedule, listed.state), drift)
 
         summaries = tuple(filter(None, await with_each(range(len(names)), summary)))
-        return SchedulePage(summaries, found.count, names[-1] if found.has_more else "")
+        return SchedulePage(summaries, found.count, found.after)
+
+    async def names(
+        self, text: str = "", *, paused: bool | None = None, failed: bool = False
+    ) -> tuple[str, ...]:
+        """Return the names of all schedules that `search` finds, for an action on many."""
+        found = await find_all(manual_runs.site_of(self._desk), Search(text, paused, failed))
+        return tuple(schedule.name for schedule, _ in found)
+
+    async def day(
+        self,
+        day: date | str = "today",
+        zone: str = "UTC",
+        *,
+        text: str = "",
+        outcomes: Collection[str] = (),
+        name: str = "",
+        after: str = "",
+        limit: int = PAGE_DUE_TIMES,
+    ) -> DayPage:
+        """Return a page of the due times of all schedules on a day, with what was or will be sent.
+
+        A run that has started on another day than it was due is listed on both. Removed schedules
+        are included, but not those that `forget` or `forget_after` has deleted. The first call
+        reads the edits of all schedules, and keeps them in memory for later ones.
+
+        Args:
+            day: a date, a text such as "2027-03-01", or "yesterday", "today" or "tomorrow".
+            zone: the time zone in which the day begins and ends.
+            text: as for `search`; it looks at the settings that applied at each due time.
+            outcomes: only due times with one of these; see `DueTime`.
+            name: only this schedule, even if it is due too often for the list of all.
+            after, limit: as for `search`.
+
+        Raises:
+            Misuse: the day, the zone or an outcome is invalid.
+        """
+        return await self._days.page(
+            day, zone, text=text, outcomes=outcomes, name=name, after=after, limit=limit
+        )
+
+    @cached_property
+    def _days(self) -> DayList:
+        return DayList(manual_runs.site_of(self._desk))
 
     async def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""

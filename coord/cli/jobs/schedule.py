@@ -1,15 +1,19 @@
 """`coord schedule`: inspect, create and change schedules."""
 
+from typing import get_args
+
 import click
 
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.schedule_acts import expire, pause, remove, resume, skip, undo
+from coord.cli.jobs.schedule_day import day
 from coord.cli.jobs.schedule_runs import backfill, intervals, mark_done, run, runs, signal
 from coord.cli.jobs.schedule_set import set_
-from coord.cli.jobs.schedule_store import with_schedules
+from coord.cli.jobs.schedule_store import search_options, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
 from coord.workers.reconcile.plan import Drift
+from coord.workers.schedules.listing import Search, SortBy, rank_of
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import iso
@@ -42,22 +46,40 @@ _ABOUT_RUNS = (run, runs, intervals, backfill, signal, mark_done)
 for _each in (set_, pause, resume, skip, *_ABOUT_RUNS, remove, undo, expire):
     schedule.add_command(_each)
 
+schedule.add_command(day)
+
 
 @schedule.command(name="list")
+@search_options
+@click.option(
+    "--sort",
+    type=click.Choice(get_args(SortBy)),
+    default="name",
+    show_default=True,
+    help="Order: also by the next due time, or with the last edited first.",
+)
 @watch_option
 @write_out()
 @with_schedules
-async def list_(store: ScheduleStore, form: Format, watch: bool) -> None:
-    """List all schedules: name, job, rule, and when each fires next.
+async def list_(
+    store: ScheduleStore, form: Format, watch: bool, search: Search, sort: SortBy
+) -> None:
+    """List schedules: name, job, rule, and when each fires next.
 
     \b
     Example:
         coord schedule list
+        coord schedule list --search 'free shipping' --failed --sort next
         coord schedule list --watch -w table
     """
 
     async def show_all() -> None:
-        found, drift = await store.list(), await store.drift()
+        found, drift = [*await store.list()], await store.drift()
+        if search != Search():
+            names = {*await store.names(search.text, paused=search.paused, failed=search.failed)}
+            found = [each for each in found if each.schedule.name in names]
+        now_unix_ms = store.timer.now_unix_ms()
+        found.sort(key=lambda each: rank_of(each.schedule, sort, now_unix_ms))
         if form is Format.JSON:
             print_json(
                 [as_json(each) | declared_json(drift.get(each.schedule.name)) for each in found]

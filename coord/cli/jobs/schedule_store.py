@@ -11,6 +11,7 @@ from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.schedules.listing import Search
 from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -26,6 +27,21 @@ def with_schedules(command: Command) -> Callable[..., int]:
         store = ScheduleStore(client, places, app=loaded.app if (loaded := named_app()) else None)
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
+
+    return run
+
+
+def search_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that select schedules, passed as `search`."""
+
+    @click.option(
+        "--search", "words", default="", help="Only those with these words, also in arguments."
+    )
+    @click.option("--paused/--active", default=None, help="Only paused ones, or only the others.")
+    @click.option("--failed", is_flag=True, help="Only those whose last due time has failed.")
+    @functools.wraps(command)
+    def run(*args: Any, words: str, paused: bool | None, failed: bool, **kwargs: Any) -> Any:
+        return command(*args, search=Search(words, paused, failed), **kwargs)
 
     return run
 

@@ -1,22 +1,42 @@
-"""When the schedules are due in the next 24 hours, and in a month."""
+"""When the schedules are due: on a day, in the next 24 hours, and in a month."""
 
 import asyncio
-from typing import Any
+from typing import Annotated, Any
 
+import msgspec
 from starlette.requests import Request
 
 from coord.workers.console.console import console_of
-from coord.workers.console.days import due_days, first_dues, month_of
-from coord.workers.console.operation import (
-    JsonObject,
-    operation,
-)
+from coord.workers.console.operation import After, JsonObject, operation
+from coord.workers.schedules.day_list import PAGE_DUE_TIMES, DayPage
+from coord.workers.schedules.due_times import Outcome
 from coord.workers.schedules.schedule import Rule
+from coord.workers.timetable.days import due_days, first_dues, month_of
 
 HOUR_MS = 3_600_000
 HOURS = 24
 SCHEDULES_MAX = 50  # only for programs that import it; all schedules are listed
 COUNT_MAX = 10  # due times counted in an hour; means "10 or more"
+
+
+@operation("GET /due-times")
+async def list_due_times(
+    request: Request,
+    day: Annotated[str, msgspec.Meta(examples=["2027-03-01", "yesterday"])] = "today",
+    zone: str = "UTC",
+    search: str = "",
+    outcome: tuple[Outcome, ...] = (),
+    name: str = "",
+    after: After = "",
+    limit: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = PAGE_DUE_TIMES,
+) -> DayPage:
+    """Return a page of the due times of all schedules on a day, with what was or will be sent.
+
+    `outcome` can be given several times. `name` selects one schedule, even a `frequent` one.
+    """
+    return await console_of(request).schedules.day(
+        day, zone, text=search, outcomes=outcome, name=name, after=after, limit=limit
+    )
 
 
 @operation(

@@ -10,7 +10,6 @@ from starlette.requests import Request
 from coord.errors import Refused
 from coord.workers.console.api.schedules import RUN, Name
 from coord.workers.console.console import console_of, schedules_with_app
-from coord.workers.console.days import date_of, days_from
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.operation import (
     Body,
@@ -23,6 +22,7 @@ from coord.workers.console.run_grid import read_grid
 from coord.workers.interfaces import JobClient
 from coord.workers.schedules.manual_runs import starting_anew
 from coord.workers.schedules.stored_form import decode_backfill
+from coord.workers.timetable.days import date_of, days_from
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
 

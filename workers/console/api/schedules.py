@@ -18,7 +18,6 @@ from coord.workers.app import json_form
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.shapes import shape_of
 from coord.workers.console.console import Console, console_of, schedules_with_app
-from coord.workers.console.days import due_days, month_of
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.job_options import Settings
 from coord.workers.console.operation import (
@@ -43,7 +42,8 @@ from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.edits import there, version_before
 from coord.workers.schedules.gaps import copy_of
-from coord.workers.schedules.listing import PAGE_SCHEDULES
+from coord.workers.schedules.listing import PAGE_SCHEDULES, SortBy
+from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
@@ -53,6 +53,7 @@ from coord.workers.schedules.settings import (
     with_settings,
 )
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
+from coord.workers.timetable.days import due_days, month_of
 from coord.workers.timetable.times import dues, iso
 from coord.workers.views.change_text import declared_json
 from coord.workers.views.redaction import redacted, restored
@@ -81,6 +82,7 @@ _ROW = {
     **{"rule_text": str, "rule_words": str, "zone": str, "next_unix_ms": int | None},
     **{"note": str, "edited_by": str, "edited_unix_ms": int, "declared": JsonObject | None},
     **{"firings": int, "skipped": int, "missed": int, "last_run": (RUN, None)},
+    **{"text": str, "details": dict[str, str]},
 }
 _COPIED = dict.fromkeys(("job", "args", "params"))  # named in the preview of a copy
 _NEXT = [{"unix_ms": int, "there": str, "zone": str}]
@@ -297,15 +299,28 @@ async def search_schedules(
     paused: bool | None = None,
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SCHEDULES_MAX)] = PAGE_SCHEDULES,
+    failed: bool = False,
+    sort: SortBy = "name",
 ) -> JsonObject:
-    """Return a page of schedules by name, each with its last run, and the number of all that match.
+    """Return a page of schedules, each with its last run, and the number of all that match.
 
-    A schedule matches if it has each word of `search`, ignoring case.
+    A schedule matches if it has each word of `search`, also in its arguments, ignoring case. With
+    `failed`, its last run must have failed or expired, or it has missed a due time since.
     """
     page = await console_of(request).schedules.search(
-        search, paused=paused, after=after, limit=limit
+        search, paused=paused, after=after, limit=limit, failed=failed, sort=sort
     )
     return {"schedules": list(map(_row, page.schedules)), "count": page.count, "after": page.after}
+
+
+@operation("GET /schedule-names", answer={"names": list[str]})
+async def list_schedule_names(
+    request: Request, search: str = "", paused: bool | None = None, failed: bool = False
+) -> JsonObject:
+    """Return the names of all schedules that match, for an action on many."""
+    return {
+        "names": await console_of(request).schedules.names(search, paused=paused, failed=failed)
+    }
 
 
 @operation("GET /schedules/{name}", released=True, answer=_DETAILS)
@@ -658,6 +673,7 @@ def _row(summary: Summary) -> JsonObject:
         **{"rule_text": rule_text(schedule.rule), "rule_words": rule_words(schedule.rule)},
         **{"firings": state.firings, "skipped": state.skipped, "missed": state.missed},
         **{"zone": schedule.rule.zone, "last_run": run and record_json(run)},
+        **{"text": text_of(schedule), "details": details_of(schedule)},
         **declared_json(summary.drift),
     }
 

@@ -1,4 +1,4 @@
-"""Days in a time zone and the due times in them, for calendars and the grid of runs. No I/O."""
+"""Days in a time zone and the due times in them, for lists, calendars and grids. No I/O."""
 
 from calendar import monthrange
 from collections.abc import Sequence
@@ -9,11 +9,12 @@ from itertools import islice, pairwise
 from typing import Any, NamedTuple
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.schedules.schedule import Rule
+from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import dues, iso, parse_time
 
 TIMES_SHOWN = 3  # of one schedule on one day
 YEARS = range(1971, 9000)
+_FROM_TODAY = {"yesterday": -1, "": 0, "today": 0, "tomorrow": 1}
 
 
 class Day(NamedTuple):
@@ -30,12 +31,17 @@ class Day(NamedTuple):
 
 
 def date_of(text: str, zone: str, now_unix_ms: int) -> date:
-    """Return the date in a text, or today's for ""; raise Misuse if it or the zone is invalid."""
-    text = text or iso(now_unix_ms, zone)[:10]
+    """Return a date such as "2027-03-01" or "tomorrow", or today's for "".
+
+    Raises:
+        Misuse: the text or the zone is invalid.
+    """
+    if text in _FROM_TODAY:
+        return date.fromisoformat(iso(now_unix_ms, zone)[:10]) + timedelta(_FROM_TODAY[text])
     with suppress(ValueError):
         if (found := date.fromisoformat(text)).year in YEARS:
             return found
-    detail = f"{text!r:.100} is no date of the years {YEARS[0]} to {YEARS[-1]}"
+    detail = f"{text!r:.100} is no date of the years {YEARS[0]} to {YEARS[-1]}, such as 2027-03-01"
     raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
