@@ -1,0 +1,36 @@
+"""A push service whose schedules are kept in a spreadsheet, by people who do not program.
+
+In this folder, start a worker and the console, and import the spreadsheet there or by a command:
+
+    coord worker -A pushes:app
+    coord console -A pushes:app
+    coord schedule import pushes.csv -A pushes:app
+    coord schedule day tomorrow --zone Europe/Berlin
+"""
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from coord.workers import App, Context
+
+app = App()
+
+
+# A push that is half an hour late does more harm than good.
+@app.job(queue="push", max_attempts=5, expires_after="30m")
+def push(
+    ctx: Context,
+    text: Annotated[str, Meta(min_length=1, max_length=178)],
+    audience: Literal["everyone", "members", "new-customers"] = "everyone",
+    link: str = "",
+) -> None:
+    """Send a message to the phones of customers.
+
+    Args:
+        text: What the phone shows.
+        audience: Who gets it.
+        link: The page that a tap opens.
+    """
+    # Call your provider here. With the job's id as idempotency key, a retry sends nothing twice.
+    print(f"to {audience}: {text} {link} [{ctx.id}]")
