@@ -21,7 +21,6 @@ from types import TracebackType
 from typing import Self
 
 from coord.client import ops
-from coord.client.client import Client
 from coord.client.large_reads import in_pages, read_async
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode
@@ -37,6 +36,8 @@ class Mirror:
     """Use as `async with Mirror(client, "config/") as mirror`. Read `keys`, await `change`."""
 
     def __init__(self, client: KeyStore, key: Text, *, prefix: bool = True) -> None:
+        from coord.client.client import Client  # programs that never connect do without it
+
         self._client = client
         self._key = ops.key_bytes(key)
         self._prefix = prefix

@@ -18,6 +18,7 @@ from coord.cli.commands import COMMANDS as COMMANDS
 from coord.cli.commands import GROUPS
 from coord.cli.exits import HELP, ExitCode, exit_code
 from coord.errors import CoordError
+from coord.process.lazy_log import import_plain_structlog
 from coord.process.terminal import escaped, escaping_output
 from coord.version import VERSION
 
@@ -40,6 +41,7 @@ _HINTS: dict[tuple[str | None, str], str] = {
     for option in options.split()
 }
 """Our spelling of what people are used to from other job queues, by command and option."""
+_LOGGING = ("coord.cli.jobs.worker", "coord.cli.serve")  # their processes log with structlog
 
 
 class CommandLine(click.Group):
@@ -128,6 +130,8 @@ def _imported(name: str) -> ModuleType:
         return importlib.import_module(name)
     gc.disable()
     try:
+        if name in _LOGGING:
+            import_plain_structlog()
         return importlib.import_module(name)
     finally:
         gc.freeze()

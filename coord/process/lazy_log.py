@@ -1,8 +1,10 @@
-"""A logger of structlog, for modules that short-lived programs import and that seldom log.
+"""Keeps structlog from slowing down the start of a process.
 
 Importing structlog, which imports rich, takes a fifth of the start of a command or a child process.
 """
 
+import importlib
+import sys
 from functools import cached_property
 from typing import Any
 
@@ -23,3 +25,17 @@ class LazyLog:
         if method.startswith("_"):  # inspecting a module must not import anything
             raise AttributeError(method)
         return getattr(self._logger, method)
+
+
+def import_plain_structlog() -> None:
+    """Import structlog as if rich were not installed, which it needs only to colour tracebacks.
+
+    Only for processes that run no code of users, and before they start a thread.
+    """
+    if "rich" in sys.modules:
+        return
+    sys.modules["rich"] = None  # type: ignore[assignment]
+    try:
+        importlib.import_module("structlog")
+    finally:
+        del sys.modules["rich"]

@@ -1,6 +1,5 @@
 """Answers the spellings of Celery, RQ, Huey, Dramatiq, arq and APScheduler with ours."""
 
-import difflib
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
@@ -88,7 +87,9 @@ def refuse_unknown_settings(given: Iterable[str], known: Collection[str]) -> Non
     """Raise Misuse for an argument that `App` does not take."""
     for name in given:
         if name not in known:
-            near = difflib.get_close_matches(name, known, n=1)
+            from difflib import get_close_matches
+
+            near = get_close_matches(name, known, n=1)
             other = f"write {near[0]}" if near else f"there are {', '.join(known)}"
             detail = f"App has no argument {name!r}; {_SETTINGS.get(name, other)}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -7,9 +7,13 @@ an answer, too, and when the pipe closes, the process ends. With `--fork-server`
 imports the application, and its forks do the rest.
 """
 
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # until `main`: collections would find nothing among coord's own modules
+
 import atexit
 import faulthandler
-import gc
 import logging
 import os
 import resource
@@ -51,6 +55,8 @@ NOT_LOADED = 3
 
 def main(arguments: list[str]) -> None:
     """Serve jobs until the worker closes the pipe."""
+    gc.freeze()
+    gc.enable()
     parent, app, include, *memory = (each for each in arguments if not each.startswith("--"))
     die_with_parent(int(parent), signal.SIGKILL)
     lead_group()

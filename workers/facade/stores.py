@@ -15,15 +15,14 @@ from typing import (
 )
 
 from coord.client.event_loop import refuse_to_stop_loop
-from coord.recipes.face import BlockingProxy, face, wrap
 from coord.workers.app.context import refuse_in_body
 from coord.workers.app.hooks import Hooks
-from coord.workers.app.stages import with_codecs, with_hooks
 from coord.workers.facade.base import AppBase
 from coord.workers.facade.body_guard import changing_methods
 from coord.workers.pipelines.spec import Pipeline
 
 if TYPE_CHECKING:
+    from coord.recipes.face import BlockingProxy
     from coord.workers import blocking
 
 
@@ -85,11 +84,13 @@ class Stores(AppBase):
         return self._prepared if self.hooks or self.codecs else None
 
     def _prepared(self, pipeline: Pipeline, hooks: Sequence[Hooks] | None = None) -> Pipeline:
+        from coord.workers.app.stages import with_codecs, with_hooks
+
         pipeline = with_hooks(pipeline, self.hooks if hooks is None else hooks)
         plain = {name for name, each in self._runnables.items() if each.plain_result}
         return pipeline if self.codecs is None else with_codecs(pipeline, self.codecs, plain)
 
-    def _facing(self, kind: Callable[..., object], *more: object) -> BlockingProxy:
+    def _facing(self, kind: Callable[..., object], *more: object) -> "BlockingProxy":
         """Return a blocking store of the same space; each client has one of each kind."""
 
         async def made() -> object:
@@ -101,14 +102,18 @@ class Stores(AppBase):
 
         return self._face(self.wait(made()))
 
-    def _face(self, store: object) -> BlockingProxy:
+    def _face(self, store: object) -> "BlockingProxy":
+        from coord.recipes.face import wrap
+
         kind: type = type(store)
         return wrap(self._connections.portal, store, _guarded(kind))
 
 
 @functools.cache
-def _guarded(store: type) -> type[BlockingProxy]:
+def _guarded(store: type) -> "type[BlockingProxy]":
     """Return a blocking store that does not wait for the work of others on a running event loop."""
+    from coord.recipes.face import face
+
     plain, kind = face(store), store.__name__
 
     def guard(name: str) -> Callable[..., Any]:

@@ -7,11 +7,14 @@ import zoneinfo
 from contextlib import suppress
 from datetime import datetime
 from functools import cache, lru_cache
-from importlib.resources import files
 from pathlib import Path
+from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 import tzdata  # type: ignore[import-untyped,unused-ignore]
+
+if TYPE_CHECKING:
+    from importlib.resources.abc import Traversable
 
 
 class _PackagedZone(ZoneInfo):
@@ -26,7 +29,7 @@ def newest_zone(name: str) -> ZoneInfo:
     """Return the zone with a name; errors as for `ZoneInfo`."""
     if name not in _packaged_names() or _system_version(name) >= tzdata.IANA_VERSION:
         return ZoneInfo(name)
-    with files("tzdata").joinpath(f"zoneinfo/{name}").open("rb") as file:
+    with _packaged(f"zoneinfo/{name}").open("rb") as file:
         return _PackagedZone.from_file(file, key=name)
 
 
@@ -36,9 +39,15 @@ def in_zone(moment: datetime, name: str) -> datetime:
     return usual if usual.utcoffset() == newest.utcoffset() else newest
 
 
+def _packaged(path: str) -> "Traversable":
+    from importlib.resources import files  # slow to import, and most programs need no zone
+
+    return files("tzdata").joinpath(path)
+
+
 @cache
 def _packaged_names() -> frozenset[str]:
-    return frozenset(files("tzdata").joinpath("zones").read_text(encoding="ascii").split())
+    return frozenset(_packaged("zones").read_text(encoding="ascii").split())
 
 
 def _system_version(name: str) -> str:
