@@ -95,14 +95,16 @@ def operator(
     keys of that lease.
 
     With schedules, it reads everything, and only creates, edits, pauses, runs, removes and
-    backfills those. A name that ends with "*" stands for all that begin like it.
+    backfills those, and stops their runs. A name that ends with "*" stands for all that begin like
+    it.
     """
     _check_no(queues)
     if not schedules:
         return (permission("readwrite", space, prefix=True),)
     at = KeyLayout(space)
     editing = (each for name in dict.fromkeys(schedules) for each in _editing(at, name))
-    return (*viewer(space), _matching(at.activity, b""), *editing)
+    actions = permission("write", ScheduleKeys(at).all_of_actions, prefix=True)
+    return (*viewer(space), _matching(at.activity, b""), actions, *editing)
 
 
 def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -117,7 +119,8 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
 def is_newer_than_0_4(given: Permission, space: bytes) -> bool:
     """Tell whether 0.4.0 left out a permission, so that its roles are recognized without it."""
     at = KeyLayout(space)
-    newer = (record_key(at, "limit"), record_key(at, "schedule"), at.acknowledgements)
+    records = (record_key(at, "limit"), record_key(at, "schedule"))
+    newer = (*records, at.acknowledgements, ScheduleKeys(at).all_of_actions)
     return given.range_end in (b"", prefix_end(given.key)) and given.key.startswith(newer)
 
 

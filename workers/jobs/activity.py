@@ -8,11 +8,11 @@ between leaves none.
 
 import functools
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
-from typing import Any, Literal, TypeVar, cast
+from typing import Annotated, Any, Literal, TypeVar, cast
 
 import msgspec
 
@@ -29,6 +29,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.stored_fields import Since
 
 KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
@@ -56,6 +57,7 @@ class Activity(msgspec.Struct, kw_only=True):
         names: the first 20 names or ids of what was changed.
         count: the number of all.
         detail: such as the reason, or the name of a signal.
+        action_id: the id of an action on many schedules, which can be undone; "" for none.
     """
 
     unix_ms: int = 0
@@ -67,6 +69,7 @@ class Activity(msgspec.Struct, kw_only=True):
     names: list[str]
     count: int = 1
     detail: str = ""
+    action_id: Annotated[str, Since(2)] = ""
 
     def has(self, text: str) -> bool:
         """Tell whether it contains each word of a text, ignoring case."""
@@ -115,10 +118,29 @@ class ActivityLog:
         elif (
             records
             and (last := records[-1]).action == action
-            and (last.kind, last.detail) == (kind, new.detail)
+            and (last.kind, last.detail, last.action_id) == (kind, new.detail, "")
         ):
             last.count += 1
             last.names += new.names if len(last.names) < NAMES_MAX else []
+        else:
+            records.append(new)
+
+    async def record_many(
+        self,
+        action: str,
+        kind: str,
+        names: Sequence[str],
+        detail: str = "",
+        by: str = "",
+        action_id: str = "",
+    ) -> None:
+        """Like `record`, for one change to many."""
+        new = Activity(
+            unix_ms=self._timer.now_unix_ms(), by=by, action=action, kind=kind, count=len(names),
+            names=list(names[:NAMES_MAX]), detail=detail[:DETAIL_CHARS_MAX], action_id=action_id,
+        )  # fmt: skip
+        if (records := _collected.get()) is None:
+            await self._write(new, "program")
         else:
             records.append(new)
 

@@ -1,23 +1,21 @@
 """What people do to schedules: edits with their history, and undoing them.
 
-An edit writes the schedule, its state and an entry in the history in one transaction. The edits of
-a schedule are numbered from 1.
+An edit writes the schedule, its state and an entry in the history in one transaction.
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from functools import partial
 
 import msgspec
 from attrs import evolve, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Refused, error_from
+from coord.errors import ErrorCode, Refused, Unavailable, error_from
 from coord.process.user import this_person
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.errors import Contended
-from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
@@ -35,9 +33,14 @@ from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.unknown_fields import check_known
 from coord.workers.pipelines.start import check_gates
-from coord.workers.schedules.checks import check_schedule, decode_schedule, is_large
+from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_large
 from coord.workers.schedules.firing import edit_skip_event
-from coord.workers.schedules.gaps import gaps_of
+from coord.workers.schedules.gaps import adding, gaps_of
+from coord.workers.schedules.history import (
+    read_history,
+    restored,
+    rests_on_an_action,
+)
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import after_edit, is_settled_ahead
 from coord.workers.schedules.repeats import RUNS_COMPARED, Repeat, lost_skips, repeat_of
@@ -46,7 +49,6 @@ from coord.workers.schedules.schedule import (
     Edit,
     Schedule,
     ScheduleState,
-    decode,
     encode,
 )
 from coord.workers.schedules.stored_form import decode_state, encode_state
@@ -56,9 +58,6 @@ Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""
 
 log = logging.getLogger("coord.workers")
-
-
-# --- edits ----------------------------------------------------------------------------------------
 
 
 @frozen
@@ -77,12 +76,16 @@ class EditAuthor:
 
 @frozen
 class EditContext:
-    """What all edits need: client, keys, clock, and the application's codecs if at hand."""
+    """What all edits need: client, keys, clock, and the application's codecs if at hand.
+
+    With `action`, the edits are part of the action on many schedules that has this id.
+    """
 
     client: KeyStore
     places: ScheduleKeys
     timer: Timer
     codecs: Codecs | None = None
+    action: str = ""
 
     async def edit(
         self, name: str, signed: EditAuthor, change: Change, revision: int | None = None
@@ -104,7 +107,7 @@ class EditContext:
         """
         check_name("schedule", name)
         reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
-        signed = await self._with_user(signed)
+        signed = await self.with_user(signed)
         for _ in range(TRIES_MAX):
             spec, state = map(only, (await self.client.txn(success=reads)).replies)
             stands_at = spec.mod_revision if spec else 0
@@ -112,17 +115,22 @@ class EditContext:
                 raise ScheduleChanged(name, stands_at)
             old = decode_schedule(spec.value) if spec else None
             new = change(old)
-            if new is old or (new is not None and old is not None and new.says_the_same(old)):
+            is_same = new is old or bool(new and old and new.says_the_same(old))
+            if is_same and not (old and await self._must_note(name, signed.what)):
                 return stands_at
-            move = await self._edited(name, signed, (spec, state), old, new)
+            move = await self._edited(name, signed, (spec, state), old, old if is_same else new)
+            if self.action:
+                move = await self._in_action(move, spec, old)
             done = await self.client.txn(move.compare, move.ops)
             if done.succeeded:
                 return done.revision
         raise Contended
 
-    async def put(self, name: str, signed: EditAuthor, new: Schedule, revision: int | None) -> int:
+    async def put(
+        self, name: str, signed: EditAuthor, new: Schedule | None, revision: int | None
+    ) -> int:
         """Like `edit`, for a schedule that does not depend on the current one."""
-        if new.name != name:
+        if new is not None and new.name != name:
             raise error_from(ErrorCode.INVALID_OPTION, f"schedule {name!r} cannot be renamed")
         return await self.edit(name, signed, lambda _: new, revision)
 
@@ -137,7 +145,7 @@ class EditContext:
         """Return the transaction of an edit; the caller must require that `old` is still stored."""
         reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
         spec, state = map(only, (await self.client.txn(success=reads)).replies)
-        return await self._edited(name, await self._with_user(signed), (spec, state), old, new)
+        return await self._edited(name, await self.with_user(signed), (spec, state), old, new)
 
     async def check_storable(
         self, old: Schedule | None, new: Schedule, warn: Callable[[str], object] | None = None
@@ -155,8 +163,7 @@ class EditContext:
             await check_gates(self.client, self.places.space, new.pipeline, new.name)
         if is_large(new):
             await FormatLevel(self.client, self.places.space).require(2, "so large a pipeline")
-        for warning in await self.warnings(old, new):
-            (warn or partial(log.warning, "schedule %s: %s", new.name))(warning)
+        tell(new.name, await self.warnings(old, new), warn)
 
     async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:
         """Return what an edit would send against the likely intention of its author."""
@@ -177,23 +184,42 @@ class EditContext:
         firings = (each.firing for each in fired)
         return repeat_of(old.rule, new.rule, firings, self.timer.now_unix_ms())
 
+    async def as_stored(
+        self, old: Schedule | None, new: Schedule, *, next_period: bool
+    ) -> Schedule:
+        """Return a valid schedule as an edit would store it."""
+        new = as_meant(new)
+        return await self.without_repeat(old, new) if next_period else new
+
+    async def without_repeat(self, old: Schedule | None, new: Schedule) -> Schedule:
+        """Return a schedule that skips the runs of the present period that it would repeat."""
+        repeat = await self.repeat(old, new)
+        return adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
+
     async def undo(
-        self, name: str, to: int | None, by: str, why: str, revision: int | None = None
+        self,
+        name: str,
+        to: int | None,
+        signed: EditAuthor,
+        revision: int | None,
+        warn: Callable[[str], object] | None,
+        *,
+        next_period: bool,
     ) -> int:
         """Restore a version; see `ScheduleStore.undo`."""
-        check_name("schedule", name)
-        history = await read_history(self.client, self.places, name)
-        if not history:
+        # First, and required below, so that an edit made since then is not overwritten.
+        old, stands_at = await self.read(name)
+        if not (history := await read_history(self.client, self.places, name)):
             raise NothingToUndo(f"schedule {name!r} was never edited")
-        number = version_before(history) if to is None else to
-        was = None if number == 0 else find_version(history, number).edit.schedule
-        # Required below, so that an edit made since the history was read is not overwritten.
-        stands_at = 0 if history[-1].edit.schedule is None else history[-1].revision
+        number, new = restored(history, to, old)
         if revision not in (None, stands_at):
             raise ScheduleChanged(name, stands_at)
-        return await self.edit(
-            name, EditAuthor("undo", by, why, number), lambda old: was, stands_at
-        )
+        if new is not None:
+            new = await self.without_repeat(old, new) if next_period else new
+            tell(name, await self.warnings(old, new), warn)
+        if to is None and (last := history[-1].edit.what) in ("pause", "skip"):
+            tell(name, [f"this restores the settings of version {number}; the {last} stays"], warn)
+        return await self.put(name, evolve(signed, restores=number), new, stands_at)
 
     def check_ever_due(self, schedule: Schedule) -> None:
         """Check that a rule has a due time in the future.
@@ -203,9 +229,34 @@ class EditContext:
         """
         _check_due_after(schedule, self.timer.now_unix_ms())
 
-    async def _with_user(self, signed: EditAuthor) -> EditAuthor:
+    async def with_user(self, signed: EditAuthor) -> EditAuthor:
+        """Return an author with the logged-in user, or else with that of this process."""
         user = await user_of(self.client)
         return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
+
+    async def _must_note(self, name: str, what: str) -> bool:
+        """Tell whether a pause or skip that is in force must be stored again as this author's.
+
+        Otherwise the undo of an action on many would end what two people have asked for.
+        """
+        if what not in ("pause", "skip"):
+            return False
+        return bool(self.action) or rests_on_an_action(
+            await read_history(self.client, self.places, name), what
+        )
+
+    async def _in_action(self, move: Move, spec: KeyValue | None, old: Schedule | None) -> Move:
+        """Return an edit that takes effect only while its action lives, and that can be undone."""
+        alive, steps = self.places.living_action(self.action), move.ops
+        history = self.places.history(old.name if old else "")
+        last = ops.get(history, prefix=True, limit=1, keys_only=True, sort_order=SortOrder.DESCEND)
+        lives, noted = map(only, (await self.client.txn(success=[ops.get(alive), last])).replies)
+        if lives is None:
+            raise Unavailable("the action has stalled for too long, and was given up")
+        if spec and old and (noted is None or noted.mod_revision != spec.mod_revision):
+            as_a_key = Edit("set", old, at_unix_ms=self.timer.now_unix_ms())  # which has no history
+            steps = (ops.put(history, encode(as_a_key), sequence=True), *steps)
+        return Move((*move.compare, ops.exists(alive)), steps)
 
     async def _edited(
         self,
@@ -217,7 +268,7 @@ class EditContext:
     ) -> Move:
         places, now = self.places, self.timer.now_unix_ms()
         spec, kept = read
-        if new is not None:
+        if new is not None and new is not old:
             new = msgspec.structs.replace(
                 new,
                 note=signed.why,
@@ -225,9 +276,9 @@ class EditContext:
                 edited_unix_ms=now,
                 edited_user=signed.user,
             )
-            if spec:
-                check_known(spec.value, Schedule, f"schedule {name!r}")
             check_schedule(new)
+        if new is not None and spec:
+            check_known(spec.value, Schedule, f"schedule {name!r}")
         before = decode_state(kept.value, old.rule if old else None) if kept else None
         if signed.what == "skip" and old and new and before:
             _check_in_time(old, new, before)
@@ -242,6 +293,7 @@ class EditContext:
             at_unix_ms=now,
             restores=signed.restores,
             user=signed.user,
+            action=self.action,
         )
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),
@@ -271,6 +323,12 @@ class EditContext:
             return [step]
         log.warning("%s; no event can tell of this", event)
         return []
+
+
+def tell(name: str, warnings: Iterable[str], warn: Callable[[str], object] | None) -> None:
+    """Pass the warnings about a schedule to `warn`, or else log them."""
+    for warning in warnings:
+        (warn or partial(log.warning, "schedule %s: %s", name))(warning)
 
 
 def _has_new_times(old: Schedule | None, new: Schedule) -> bool:
@@ -315,62 +373,3 @@ def there(schedule: Schedule | None, name: str) -> Schedule:
     if schedule is None:
         raise UnknownSchedule(name)
     return schedule
-
-
-# --- the history, and which version an undo restores ----------------------------------------------
-
-
-@frozen
-class Version:
-    """One edit with its number, and the store's revision that wrote it."""
-
-    number: int
-    revision: int
-    edit: Edit
-
-
-async def read_history(client: KeyStore, places: ScheduleKeys, name: str) -> tuple[Version, ...]:
-    """Return the edits of a schedule, oldest first; none if there is no such schedule."""
-    kvs, _ = await read_all(client, places.history(name), prefix=True)
-    in_order = [kvs[key] for key in sorted(kvs)]
-    return tuple(
-        Version(number, kv.mod_revision, edit)
-        for number, (kv, edit) in enumerate(map(_decoded, in_order), 1)
-        if edit is not None
-    )
-
-
-def version_before(history: Sequence[Version]) -> int:
-    """Return the number of the version that an undo restores; 0 means that there was no schedule.
-
-    An undo after an undo goes one version further back; after any other edit, it starts again.
-
-    Raises:
-        NothingToUndo: there is no earlier version.
-    """
-    if not history:
-        raise NothingToUndo("it was never edited")
-    last = history[-1].edit
-    shown = history[-1].number if last.restores is None else last.restores
-    if shown == 0:
-        raise NothingToUndo("there is no version before the first")
-    before = find_version(history, shown - 1) if shown > 1 else None
-    if before is not None and before.edit.restores is not None:
-        return before.edit.restores
-    return shown - 1
-
-
-def find_version(history: Sequence[Version], number: int) -> Version:
-    """Return the version with a number.
-
-    Raises:
-        NothingToUndo: there is no such version.
-    """
-    for version in history:
-        if version.number == number:
-            return version
-    raise NothingToUndo(f"no version {number}; there are {len(history)}")
-
-
-def _decoded(kv: KeyValue) -> tuple[KeyValue, Edit | None]:
-    return kv, decode(kv.value, Edit)

@@ -4,7 +4,7 @@ Both are gaps in the calendar of a rule, so whatever calculates due times leaves
 falls into a gap is neither missed nor owed, and the next run's interval includes it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import islice
 
 from msgspec.structs import replace
@@ -99,11 +99,13 @@ def adding(schedule: Schedule, gap: Gap, now_unix_ms: int) -> Schedule:
     return replace(schedule, rule=with_gaps(schedule.rule, [*kept, gap]))
 
 
-def ending(schedule: Schedule, kind: str, now_unix_ms: int) -> Schedule:
+def ending(
+    schedule: Schedule, kind: str, now_unix_ms: int, only: Collection[Gap] | None = None
+) -> Schedule:
     """Return a schedule whose gaps of one kind end now; what they have left out stays out."""
     gaps = [
         replace(each, last_unix_ms=min(each.last_unix_ms, now_unix_ms))
-        if each.kind == kind
+        if each.kind == kind and (only is None or each in only)
         else each
         for each in gaps_of(schedule.rule)
     ]

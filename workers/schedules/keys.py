@@ -9,8 +9,13 @@ schedule/backfill/NAME       past due times to fire again                value: 
 schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
 schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
 schedule/missed/NAME         the last due time missed while it was the latest   value: Interval
+schedule/action/record/ID    an action on many schedules                 value: ScheduleAction
+schedule/action/names/ID/N   some of its schedules                       value: their runs, by name
+schedule/action/open/mark/ID    it has not ended                    value: "all or nothing", or ""
+schedule/action/open/alive/ID   its process lives, under a lease
 receipt/@schedule/NAME/...   the idempotency key of a request, under a lease
 receipt/@schedule/NAME/request.ID   a run for the steward to start       value: RunRequest
+receipt/@schedule/NAME/stop.ID      runs for the steward to cancel       value: StopRequest
 group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
 group/@run/NAME/N/steps      whether it has recorded durable steps       value: true or false
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
@@ -82,6 +87,43 @@ class ScheduleKeys:
     def missed_due(self, name: str) -> bytes:
         """Return the key of that due time of one schedule."""
         return self.missed_dues + name.encode()
+
+    @property
+    def all_of_actions(self) -> bytes:
+        """The prefix of all keys of actions on many schedules."""
+        return self.space.schedules + b"action/"
+
+    @property
+    def actions(self) -> bytes:
+        """The prefix of their records, oldest first."""
+        return self.all_of_actions + b"record/"
+
+    @property
+    def open_actions(self) -> bytes:
+        """The prefix of the next two."""
+        return self.all_of_actions + b"open/"
+
+    @property
+    def action_marks(self) -> bytes:
+        """The prefix of the marks of the actions that have not ended."""
+        return self.open_actions + b"mark/"
+
+    @property
+    def living_actions(self) -> bytes:
+        """The prefix of the keys that their processes keep alive."""
+        return self.open_actions + b"alive/"
+
+    def action_mark(self, action: str) -> bytes:
+        """Return the key that an action has until it has ended."""
+        return self.action_marks + action.encode()
+
+    def living_action(self, action: str) -> bytes:
+        """Return the key without which an action changes nothing."""
+        return self.living_actions + action.encode()
+
+    def action_names(self, action: str) -> bytes:
+        """Return the prefix of the names of its schedules."""
+        return self.all_of_actions + b"names/" + action.encode() + b"/"
 
     def receipts_of(self, name: str) -> bytes:
         """Return the prefix of the idempotency keys of one schedule."""

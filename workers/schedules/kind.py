@@ -15,7 +15,8 @@ from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
-from coord.workers.schedules.edits import EditAuthor, EditContext, read_history
+from coord.workers.schedules.edits import EditAuthor, EditContext
+from coord.workers.schedules.history import read_history
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args
 from coord.workers.schedules.schedule import Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings

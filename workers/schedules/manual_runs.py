@@ -25,15 +25,11 @@ from coord.workers.codecs.params import readable_params, stored_params
 from coord.workers.errors import (
     NoBackfill,
     NotEnded,
-    PipelineEnded,
     ScheduleChanged,
     StillFilling,
-    UnknownJob,
-    UnknownPipeline,
     UnknownSchedule,
 )
 from coord.workers.interfaces import JobClient, user_of
-from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.encoded import is_encoded
 from coord.workers.jobs.intervals import Fired, Interval, last_runs
@@ -45,7 +41,7 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.retries import prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, stage_names
-from coord.workers.schedules.edits import EditContext, Version, read_history
+from coord.workers.schedules.edits import EditContext
 from coord.workers.schedules.firing import (
     ScheduleSnapshot,
     active_job,
@@ -54,6 +50,7 @@ from coord.workers.schedules.firing import (
     run_now,
     unchanged,
 )
+from coord.workers.schedules.history import Version, read_history
 from coord.workers.schedules.intervals import FAILED, IntervalRecord, complete_since, read_intervals
 from coord.workers.schedules.outdated import with_outdated
 from coord.workers.schedules.owed import requested
@@ -71,6 +68,7 @@ from coord.workers.schedules.schedule import (
     StartedId,
 )
 from coord.workers.schedules.stored_form import encode_backfill
+from coord.workers.schedules.unended import cancel_run
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 from coord.workers.timetable.times import (
     dues,
@@ -605,7 +603,7 @@ async def cancel_backfill(desk: EditContext, name: str) -> int:
         own = [each for each in firings if each.firing.cause is Cause.BACKFILL]
         for each in await read_runs(site, schedule, own):
             if not each.has_ended:
-                await _cancel_run(site, each.id)
+                await cancel_run(site, each.id, "its backfill was cancelled")
                 cancelled.add(each.id)
         if not revision and not cancelled:
             raise NoBackfill(name)
@@ -613,15 +611,6 @@ async def cancel_backfill(desk: EditContext, name: str) -> int:
         if reply.succeeded:
             return len(cancelled)
     raise Contended
-
-
-async def _cancel_run(site: Site, started: str) -> None:
-    reason = "its backfill was cancelled"
-    with suppress(UnknownJob, UnknownPipeline, PipelineEnded):  # it has just ended
-        if isinstance(started, JobId):
-            await cancel(site, started, reason)
-        else:
-            await PipelineStore(site.client, site.places, site.timer).cancel(started, reason)
 
 
 def count_to_fill(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:

@@ -42,6 +42,7 @@ from coord.workers.schedules.firing import (
 )
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.repairs import continuing
+from coord.workers.schedules.requested_stops import answer_stops
 from coord.workers.schedules.stored_form import encode_state
 from coord.workers.steward.chore import Tenure
 
@@ -106,7 +107,7 @@ async def _await_deletion(client: JobClient, key: bytes, revision: int) -> bool:
 
 
 class RunRequestChore:
-    """Starts the requested runs."""
+    """Starts the requested runs, and stops those that are to be stopped."""
 
     name = "requested runs"
 
@@ -119,6 +120,7 @@ class RunRequestChore:
         async with Mirror(term.client, ScheduleKeys(term.places).receipts) as mirror:
             written = list(mirror.keys.values())
             while True:
+                await answer_stops(term, site, written)
                 for kv in written:
                     await _answer(term, site, kv)
                 written = [it.kv for it in await mirror.change() if it.kind is EventKind.PUT]

@@ -83,12 +83,19 @@ async def read_firings(
 
 async def read_runs(site: Site, schedule: Schedule, firings: Sequence[Fired]) -> list[RunRecord]:
     """Return what has come of some firings of a schedule, in their order."""
+    return await read_runs_of(site, schedule.name, schedule.rule.zone, firings)
+
+
+async def read_runs_of(
+    site: Site, name: str, zone: str, firings: Sequence[Fired]
+) -> list[RunRecord]:
+    """Like `read_runs`, for a schedule that need not exist any more."""
     runs: list[RunRecord] = []
     for first in range(0, len(firings), PAGE_RUNS):
         page = firings[first : first + PAGE_RUNS]
-        keys = [site.places.run_outcome(schedule.name, each.number) for each in page]
+        keys = [site.places.run_outcome(name, each.number) for each in page]
         stored = zip(page, await read_neighbours(site.client, keys), strict=True)
-        runs += await asyncio.gather(*(_record(site, schedule, *each) for each in stored))
+        runs += await asyncio.gather(*(_record(site, name, zone, *each) for each in stored))
     return runs
 
 
@@ -107,14 +114,14 @@ async def _unstored(site: Site, key: bytes, started: str) -> RunOutcome:
     return observed or _stored(only(await site.client.get(key))) or _UNKNOWN
 
 
-async def _record(site: Site, schedule: Schedule, fired: Fired, kv: KeyValue | None) -> RunRecord:
-    key = site.places.run_outcome(schedule.name, fired.number)
+async def _record(site: Site, name: str, zone: str, fired: Fired, kv: KeyValue | None) -> RunRecord:
+    key = site.places.run_outcome(name, fired.number)
     outcome = _stored(kv) or await _unstored(site, key, fired.job_id)
     return RunRecord(
         number=fired.number,
         id=fired.job_id,
         due_unix_ms=fired.firing.due_unix_ms,
-        zone=schedule.rule.zone,
+        zone=zone,
         cause=fired.firing.cause,
         fired_unix_ms=fired.firing.fired_unix_ms,
         state=outcome.state,

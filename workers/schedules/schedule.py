@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -23,6 +23,7 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.relative_time import relative_text
 from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.jobs.stored_fields import Since
 from coord.workers.jobs.unknown_fields import Rewritten, decode_as
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import same
@@ -373,6 +374,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
         restores: for an undo, the number of the restored version; 0 means that there was no
             schedule.
         user: the logged-in user; "" if unknown.
+        action: the id of the action on many schedules that it is part of; "" for none.
     """
 
     what: str
@@ -382,6 +384,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     at_unix_ms: int = 0
     restores: int | None = None
     user: str = ""
+    action: Annotated[str, Since(2)] = ""
 
 
 # --- encoding -------------------------------------------------------------------------------------

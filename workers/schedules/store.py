@@ -7,18 +7,16 @@ lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove`
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 from typing import Any
 
-import msgspec
 from attrs import evolve, frozen
 
 from coord.client import ops
-from coord.errors import Refused
 from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply
 from coord.recipes.errors import Contended
@@ -42,12 +40,17 @@ from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.pipelines.store import stage_names
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
-from coord.workers.schedules import days, gaps, manual_runs
+from coord.workers.schedules import days, gaps, manual_runs, stops, switches, under_way
+from coord.workers.schedules.action_plans import ManyAction, Planned, Planner, planned
+from coord.workers.schedules.action_records import ScheduleAction, newest_actions
+from coord.workers.schedules.action_work import Progress
+from coord.workers.schedules.actions import ActionResult, Actions
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.day_list import PAGE_DUE_TIMES, DayList, DayPage
-from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
+from coord.workers.schedules.edits import Change, EditAuthor, EditContext, tell, there
 from coord.workers.schedules.expiry import deleting, expiring, expiry_unix_ms
 from coord.workers.schedules.firing import active_job, read_schedule
+from coord.workers.schedules.history import Version, last_schedule, read_history
 from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.job_settings import as_declared
 from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
@@ -63,6 +66,7 @@ from coord.workers.schedules.listing import (
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.outdated import with_outdated
 from coord.workers.schedules.plan import wake_unix_ms
+from coord.workers.schedules.removed import RemovedPage, read_removed
 from coord.workers.schedules.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.schedule import (
     KEEP_RUNS,
@@ -74,7 +78,8 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
-from coord.workers.timetable.times import dues, next_due, parse_time
+from coord.workers.schedules.unended import ALL_RUNS, StoppedRuns, unended_runs
+from coord.workers.timetable.times import dues
 
 LISTED_IN_A_TURN = 200
 
@@ -177,7 +182,8 @@ class ScheduleStore:
         """Create a schedule, or replace the one with the same name.
 
         An identical schedule is left unchanged. A job that has only a name and arguments gets the
-        declared options. To keep the edits of people, use `App.schedule` or `edit` instead.
+        declared options. The pause and the skips are replaced too, with a warning if that ends one.
+        To keep them and the edits of people, use `App.schedule` or `edit` instead.
         The zone "localtime" is stored under its real name. A step longer than its field, as in
         `*/90 * * * *`, is logged.
 
@@ -202,6 +208,8 @@ class ScheduleStore:
         if not (schedule.pipeline or schedule.job.checked or (old and old.job == schedule.job)):
             schedule = as_declared(schedule, await self._catalog())
         await self._desk.check_storable(old, schedule)
+        if old and stops.ends_a_stop(old, schedule, self.timer.now_unix_ms()):
+            tell(schedule.name, ["`set` ends its pause or its skips; `edit` would keep them"], None)
         return await self._desk.put(schedule.name, EditAuthor("set", by, why), schedule, revision)
 
     async def edit(
@@ -266,7 +274,7 @@ class ScheduleStore:
             if revision not in (None, read_at):
                 raise ScheduleChanged(name, read_at)
             check_schedule(new := change(old))
-            new = await self._as_stored(old, new, next_period=next_period)
+            new = await self._desk.as_stored(old, new, next_period=next_period)
             await self._desk.check_storable(old, new, warn)
             with suppress(ScheduleChanged):
                 return await self._desk.put(name, EditAuthor("set", by, why), new, read_at)
@@ -292,7 +300,7 @@ class ScheduleStore:
         self, old: Schedule | None, new: Schedule, *, next_period: bool = False
     ) -> Preview:
         """Return what `update` would make of a change to a valid schedule; nothing is changed."""
-        new = await self._as_stored(old, new, next_period=next_period)
+        new = await self._desk.as_stored(old, new, next_period=next_period)
         repeat, warnings = await self._desk.repeat(old, new), await self._desk.warnings(old, new)
         return Preview(new, tuple(warnings), repeat.unit if repeat else "")
 
@@ -313,12 +321,25 @@ class ScheduleStore:
 
     @recorded("schedule", is_rare=True)
     async def pause(
-        self, name: str, *, until: Day | None = None, by: str = "", why: str = ""
+        self,
+        name: str,
+        *,
+        until: Day | None = None,
+        by: str = "",
+        why: str = "",
+        stop_runs: bool = False,
+        warn: Callable[[str], object] | None = None,
     ) -> int:
-        """Stop a schedule until it is resumed; jobs already enqueued continue.
+        """Let a schedule start no further run until it is resumed.
 
-        With `until`, a time or the beginning of a day, it resumes by itself. It then has no due
-        times before that, even with queue_all, and its field `paused` is False.
+        Args:
+            name: the name of the schedule.
+            until: a time or the beginning of a day at which it resumes by itself. It then has no
+                due times before that, even with queue_all, and its field `paused` is False. A
+                longer pause stays as it is; see `resume`.
+            by, why: as for `set`.
+            stop_runs: also do what `stop_runs` does. Otherwise its runs continue, with a warning.
+            warn: gets the warnings, which are otherwise logged.
 
         Returns:
             The current revision of the schedule.
@@ -326,14 +347,36 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
             Misuse: `until` has passed.
+            MaybeDone: it is paused, but its runs could not be stopped; the message says why.
         """
-        if until is None:
-            return await self._switch(name, EditAuthor("pause", by, why), paused=True)
+        signed = EditAuthor("pause", by, why)
+        revision = await self._switch(name, signed, partial(switches.pausing, until=until))
+        if until is not None and (paused := (await self._desk.read(name))[0]):
+            tell(name, switches.longer_pause(paused, until, self.timer.now_unix_ms()), warn)
+        await self._after_stopping(name, by, warn, stop=stop_runs)
+        return revision
 
-        def change(old: Schedule, now_unix_ms: int) -> Schedule:
-            return gaps.pausing_until(old, parse_time(str(until), old.rule.zone), now_unix_ms)
+    async def unended(self, name: str) -> tuple[RunRecord, ...]:
+        """Return the runs in the history of a schedule that wait or run, even if it was removed."""
+        schedule = (await self._desk.read(name))[0] or last_schedule(await self.history(name))
+        zone = schedule.rule.zone if schedule else "UTC"
+        return tuple(await unended_runs(manual_runs.site_of(self._desk), name, zone))
 
-        return await self._add_gap(name, EditAuthor("pause", by, why), change)
+    @recorded("schedule", "stop runs", is_rare=True)
+    async def stop_runs(self, name: str, *, by: str = "") -> StoppedRuns:
+        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill.
+
+        The schedule may have been removed. Whoever may edit it may do this; for a role that may not
+        write to queues, the steward does. It reads all unended jobs. Repeating it does no harm.
+
+        Raises:
+            UnknownSchedule: there never was a schedule of this name.
+            Unavailable: no steward has answered; some runs may go on.
+        """
+        if not ((await self._desk.read(name))[0] or await self.history(name)):
+            raise UnknownSchedule(name)
+        stopped = await under_way.stop_runs(self._desk, {name: ALL_RUNS}, by)
+        return stopped.get(name, StoppedRuns())
 
     @recorded("schedule", is_rare=True)
     async def skip(self, name: str, *, due: Day | None = None, by: str = "", why: str = "") -> int:
@@ -349,17 +392,9 @@ class ScheduleStore:
             Refused: there is no such due time to come.
         """
         schedule = (await self.find(name)).schedule
-        wanted = next_due(schedule.rule, self.timer.now_unix_ms())  # once, or it could move on
-        if due is not None:
-            first, last = manual_runs.span(due, schedule.rule.zone)
-            found = list(islice(dues(gaps.with_gaps(schedule.rule, ()), first - 1, last), 2))
-            if len(found) != 1:
-                raise Refused(f"{due} has {'several due times' if found else 'no due time'}")
-            wanted = found[0]
-        if wanted is None:
-            raise Refused(f"schedule {name} is never due again")
+        wanted = switches.due_to_skip(schedule, due, self.timer.now_unix_ms())  # or it moves on
         signed = EditAuthor("skip", by, why)
-        return await self._add_gap(name, signed, lambda old, now: gaps.skipping(old, wanted, now))
+        return await self._switch(name, signed, partial(gaps.skipping, due=wanted))
 
     @recorded("schedule", is_rare=True)
     async def unskip(self, name: str, *, by: str = "", why: str = "") -> int:
@@ -394,9 +429,17 @@ class ScheduleStore:
 
     @recorded("schedule", is_rare=True)
     async def resume(
-        self, name: str, *, by: str = "", why: str = "", revision: int | None = None
+        self,
+        name: str,
+        *,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        at: Day | None = None,
     ) -> int:
         """Resume a schedule. Due times during the pause are skipped, except with queue_all.
+
+        With `at`, a time or the beginning of a day, its pause ends then instead of now.
 
         Returns:
             The current revision of the schedule.
@@ -404,18 +447,26 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
             ScheduleChanged: `revision` is given, and the schedule has another.
+            Misuse: `at` has passed.
         """
-        return await self._switch(
-            name, EditAuthor("resume", by, why), paused=False, revision=revision
-        )
+        signed = EditAuthor("resume", by, why)
+        return await self._switch(name, signed, partial(switches.resuming, at=at), revision)
 
     @recorded("schedule")
     async def remove(
-        self, name: str, *, by: str = "", why: str = "", revision: int | None = None
+        self,
+        name: str,
+        *,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        stop_runs: bool = False,
+        warn: Callable[[str], object] | None = None,
     ) -> int:
         """Remove a schedule; its history remains, and `undo` restores it.
 
         With `by`, it is a person's edit, and stays removed although a program declares it.
+        `stop_runs` and `warn` are as for `pause`.
 
         Returns:
             The revision that removed it.
@@ -423,6 +474,7 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
             ScheduleChanged: `revision` is given, and the schedule has another.
+            MaybeDone: it is removed, but its runs could not be stopped; the message says why.
         """
 
         def change(old: Schedule | None) -> None:
@@ -430,7 +482,13 @@ class ScheduleStore:
 
         revision = await self._desk.edit(name, EditAuthor("remove", by, why), change, revision)
         await self._reconciler.replaced("schedule", name, by)
+        await self._after_stopping(name, by, warn, stop=stop_runs)
         return revision
+
+    async def removed(self, *, after: int = 0, limit: int = PAGE_SCHEDULES) -> RemovedPage:
+        """Return a page of removed schedules, newest first; `after` is that of the last page."""
+        check_whole("limit", limit, 1, 1_000)
+        return await read_removed(self.client, self.places, after, limit)
 
     @recorded("schedule", is_rare=True)
     async def undo(
@@ -441,10 +499,14 @@ class ScheduleStore:
         by: str = "",
         why: str = "",
         revision: int | None = None,
+        next_period: bool = False,
+        warn: Callable[[str], object] | None = None,
     ) -> int:
-        """Restore the previous version, or version `to`, as a new edit that applies from now on.
+        """Restore the previous settings, or those of version `to`, as a new edit from now on.
 
-        An undo directly after an undo goes one version further back.
+        Its pause and its skips stay as they are, or as they were when it was removed. An undo
+        directly after an undo goes one version further back, and one directly after `resume` or
+        `unskip` takes that back. `next_period` and `warn` are as for `update`.
 
         Returns:
             The current revision of the schedule.
@@ -453,7 +515,128 @@ class ScheduleStore:
             NothingToUndo: there is no such version.
             ScheduleChanged: there was a concurrent edit, or one since `revision`.
         """
-        return await self._desk.undo(name, to, by, why, revision)
+        signed = EditAuthor("undo", by, why)
+        return await self._desk.undo(name, to, signed, revision, warn, next_period=next_period)
+
+    async def plan_restore(
+        self, name: str, *, to: int | None = None, next_period: bool = False
+    ) -> Planned:
+        """Return what `undo` would do; nothing is changed."""
+        decide = partial(self._planner().restore, to=to, next_period=next_period)
+        return await planned(self._desk, name, decide)
+
+    async def act_on_many(
+        self,
+        action: ManyAction,
+        names: Iterable[str],
+        *,
+        until: Day | None = None,
+        stop_runs: bool = False,
+        by: str = "",
+        why: str = "",
+        idempotency_key: str | None = None,
+    ) -> ActionResult:
+        """Pause, resume, skip, remove or run many schedules, as one action with one undo.
+
+        One that fails does not stop the others. Resuming leaves alone a schedule that two different
+        pauses hold, such as its own and that of its campaign.
+
+        Args:
+            action: "pause", "resume", "skip", "remove" or "run".
+            names: up to 50,000 schedules.
+            until, stop_runs, by, why: as for `pause`.
+            idempotency_key: for 24 hours, a repetition acts only on those that were not changed.
+
+        Raises:
+            Misuse: the action is unknown, there are too many names, or `until` is not for a pause.
+        """
+        actions, given = self._actions(action, by, why), _names(names)
+        key = None if idempotency_key is None else check_key(idempotency_key)
+        decide, request = actions.acting(action, given, until), (str(until), why)
+        return await actions.act(given, decide, stop=stop_runs, key=key, request=request)
+
+    async def plan_action(
+        self, action: ManyAction, names: Iterable[str], *, until: Day | None = None
+    ) -> tuple[Planned, ...]:
+        """Return what `act_on_many` would do to each schedule; nothing is changed."""
+        actions, given = self._actions(action), _names(names)
+        return tuple(await actions.plan(given, actions.acting(action, given, until)))
+
+    async def update_many(
+        self,
+        changes: Mapping[str, Change],
+        *,
+        what: str = "edit",
+        by: str = "",
+        why: str = "",
+        revisions: Mapping[str, int] | None = None,
+        next_period: bool = False,
+        stop_runs: bool = False,
+        progress: Progress | None = None,
+    ) -> ActionResult:
+        """Create, change and remove many schedules, all or none, as one action with one undo.
+
+        It may pause a schedule, but ends no pause or skip. All changes are checked first, and then
+        take effect one by one. After a failure or a crash, those that were made are set back.
+
+        Args:
+            changes: for up to 50,000 names, a function from the current schedule to the wanted
+                one; None stands for none. It is called again after a concurrent edit.
+            what: the name of the action in its record, such as "import".
+            by, why, next_period: as for `edit`.
+            revisions: the expected revisions of some schedules, as from `plan_many`.
+            stop_runs: stop the runs of those that it pauses or removes.
+            progress: gets the number of schedules that are changed, and that of all.
+
+        Raises:
+            Misuse, Refused, ScheduleChanged: for the first schedule that cannot be changed; or a
+                worker of a lower format level is running. Nothing is changed.
+            MaybeDone: the cluster was lost on the way; `actions` tells what has become of it.
+        """
+        actions = self._actions(what, by, why)
+        decide = actions.updating(changes, revisions or {}, next_period=next_period)
+        return await actions.update([*changes], decide, progress, stop=stop_runs)
+
+    async def plan_many(
+        self, changes: Mapping[str, Change], *, next_period: bool = False
+    ) -> tuple[Planned, ...]:
+        """Return what `update_many` would do to each schedule, or why it would fail."""
+        actions = self._actions("edit")
+        decide = actions.updating(changes, {}, next_period=next_period)
+        return tuple(await actions.plan([*changes], decide))
+
+    async def actions(self) -> AsyncGenerator[ScheduleAction, None]:
+        """Yield the actions on many schedules of the last 30 days, newest first."""
+        async for each in newest_actions(self.client, self.places):
+            yield each
+
+    async def undo_action(
+        self,
+        action: str,
+        *,
+        by: str = "",
+        why: str = "",
+        next_period: bool = False,
+        stop_runs: bool = False,
+    ) -> ActionResult:
+        """Take back the action on many schedules that has this id, but nothing that was done since.
+
+        A schedule is left alone if somebody has since changed the same setting, or has paused it
+        too. Only the undo of a pause or skip ends one. The undo of "run" stops the runs that have
+        not ended; any other undo is itself an action. If it fails for some schedules, repeat it.
+        The arguments are as for `update_many`.
+
+        Raises:
+            NothingToUndo: there is no such action, or it was taken back already.
+            Refused: it has not ended, or a worker of a lower format level is running.
+        """
+        actions = self._actions("undo", by, why, await self._catalog())
+        return await actions.undo(action, next_period=next_period, stop=stop_runs)
+
+    async def plan_undo(self, action: str, *, next_period: bool = False) -> tuple[Planned, ...]:
+        """Return what `undo_action` would change or leave alone; nothing is changed."""
+        actions = self._actions("undo", catalog=await self._catalog())
+        return tuple(await actions.plan_undo(action, next_period=next_period))
 
     @recorded("schedule")
     async def forget(self, name: str) -> int:
@@ -963,26 +1146,30 @@ class ScheduleStore:
         return await read_catalog(self.client, self.places.space, self._app)
 
     async def _switch(
-        self, name: str, signed: EditAuthor, *, paused: bool, revision: int | None = None
-    ) -> int:
-        def change(old: Schedule | None) -> Schedule:
-            unbounded = gaps.ending(there(old, name), "pause", self.timer.now_unix_ms())
-            return msgspec.structs.replace(unbounded, paused=paused)
-
-        return await self._desk.edit(name, signed, change, revision)
-
-    async def _add_gap(
-        self, name: str, signed: EditAuthor, change: Callable[[Schedule, int], Schedule]
+        self,
+        name: str,
+        signed: EditAuthor,
+        change: Callable[..., Schedule],
+        revision: int | None = None,
     ) -> int:
         now = self.timer.now_unix_ms
-        return await self._desk.edit(name, signed, lambda old: change(there(old, name), now()))
+        return await self._desk.edit(
+            name, signed, lambda old: change(there(old, name), now_unix_ms=now()), revision
+        )
 
-    async def _as_stored(
-        self, old: Schedule | None, new: Schedule, *, next_period: bool
-    ) -> Schedule:
-        new = as_meant(new)
-        repeat = await self._desk.repeat(old, new) if next_period else None
-        return gaps.adding(new, repeat.gap, self.timer.now_unix_ms()) if repeat else new
+    async def _after_stopping(
+        self, name: str, by: str, warn: Callable[[str], object] | None, *, stop: bool
+    ) -> None:
+        told = await under_way.after_stopping(self._desk, [name], by, stop=stop)
+        tell(name, told.get(name, ()), warn)
+
+    def _planner(self, catalog: Catalog | None = None) -> Planner:
+        return Planner(self._desk, ScheduleKind(self._desk, catalog or Catalog(self._app)))
+
+    def _actions(
+        self, what: str, by: str = "", why: str = "", catalog: Catalog | None = None
+    ) -> Actions:
+        return Actions(self._desk, self._planner(catalog), self.activity, EditAuthor(what, by, why))
 
     async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
         kv = only(await self.client.get(self.places.state(name)))
@@ -999,3 +1186,7 @@ class ScheduleStore:
         return Listed(
             schedule, revision, with_old_fields(state), wake_unix_ms(schedule, state), *held
         )
+
+
+def _names(given: Iterable[str]) -> Sequence[str]:
+    return [given] if isinstance(given, str) else [*dict.fromkeys(given)]

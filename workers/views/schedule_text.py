@@ -11,8 +11,8 @@ from coord.workers.jobs.encoded import MARK, described, described_args
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.edits import Version
 from coord.workers.schedules.gaps import gaps_of, with_gaps
+from coord.workers.schedules.history import Version
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.timetable.calendar import Calendar, Gap

@@ -15,6 +15,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.quotas.chore import QuotaChore
+from coord.workers.schedules.abandoned_actions import AbandonedActionChore
 from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.schedules.deadlines import DeadlineChore
 from coord.workers.schedules.requested_runs import RunRequestChore
@@ -81,5 +82,6 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         ScheduleChore(timer),
         DeadlineChore(timer),
         RunRequestChore(timer),
+        AbandonedActionChore(timer),
         QuotaChore(timer),
     )

@@ -69,7 +69,7 @@ async def test_a_skip_is_taken_back_but_sends_nothing_late(world: ScheduleWorld)
     await started(world)
     await world.schedules.skip("s")
     await world.advance_to("2026-11-22T12:10")
-    await world.schedules.undo("s")
+    await world.schedules.unskip("s")
     await world.schedules.skip("s")
     await world.schedules.unskip("s")
     assert await sent_within(world, 1) == ["23T12:00"]
@@ -107,7 +107,7 @@ async def test_old_skips_are_cleared_away(world: ScheduleWorld) -> None:
 
 @in_world
 async def test_a_pause_ends_by_itself_at_a_time_of_its_zone(world: ScheduleWorld) -> None:
-    await started(world, rule=Cron("0 0 * * *", "Asia/Shanghai"), paused=True)
+    await started(world, rule=Cron("0 0 * * *", "Asia/Shanghai"))
     await world.schedules.pause("s", until="2026-11-25")
     listed = await world.schedules.find("s")
     assert listed.paused_until_unix_ms == listed.next_unix_ms == parse_time("2026-11-24T16:00")

@@ -40,8 +40,9 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.run_info import RunStatus
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
-from coord.workers.schedules.edits import there, version_before
+from coord.workers.schedules.edits import there
 from coord.workers.schedules.gaps import copy_of
+from coord.workers.schedules.history import version_before
 from coord.workers.schedules.listing import PAGE_SCHEDULES, SortBy
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule

@@ -1,0 +1,80 @@
+"""Settles an action on many schedules that has failed, or whose process has died."""
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.process.lazy_log import LazyLog
+from coord.protocol.requests import TxnOp
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.schedules.action_plans import (
+    Planner,
+)
+from coord.workers.schedules.action_records import (
+    ALL_OR_NOTHING,
+    find_action,
+    read_names,
+    storing,
+)
+from coord.workers.schedules.action_work import ActionWork
+from coord.workers.schedules.edits import EditAuthor, EditContext
+from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.kind import ScheduleKind
+from coord.workers.schedules.manual_runs import site_of
+from coord.workers.steward.chore import Tenure
+
+log = LazyLog("schedules")
+
+
+async def settle(desk: EditContext, planner: Planner, action: str, since: int | None) -> None:
+    """Close the record of an action that was given up.
+
+    Args:
+        desk, planner: the space.
+        action: its id.
+        since: the revision after which its edits are rolled back; None if they stay.
+    """
+    at, is_rolled_back = desk.places, False
+    if since is not None:
+        work = ActionWork(desk, EditAuthor("undo", why=f"action {action} has failed"), None)
+        decide = partial(planner.roll_back, action=action, since_revision=since)
+        with if_permitted():
+            names = [*await read_names(desk.client, at, action)]
+            await work.each(names, lambda name: work.carry_out(desk, name, decide))
+            is_rolled_back = True
+    steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
+    if record := await find_action(desk.client, at, action):
+        ended = replace(record, state="rolled back" if is_rolled_back else "interrupted")
+        steps.append(await storing(site_of(desk), ended))
+    await desk.client.txn([ops.exists(at.action_mark(action))], steps)
+    if not is_rolled_back:
+        log.error("an action on many schedules was interrupted; repeat or undo it", id=action)
+
+
+class AbandonedActionChore:
+    """Settles the actions on many whose processes have died."""
+
+    name = "abandoned actions"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+
+    async def run(self, term: Tenure) -> None:
+        """Follow the actions that run, until cancelled.
+
+        It needs no guard: a second steward that settles the same action changes nothing.
+        """
+        desk = EditContext(term.client, at := ScheduleKeys(term.places), self._timer)
+        async with Mirror(term.client, at.open_actions) as mirror:
+            while True:
+                for key, mark in dict(mirror.keys).items():
+                    action = key.removeprefix(at.action_marks).decode(errors="replace")
+                    is_alive = at.living_action(action) in mirror.keys
+                    if key.startswith(at.action_marks) and not is_alive:
+                        # A mark that is written later, by anybody, takes back no earlier edit.
+                        since = mark.mod_revision if mark.value == ALL_OR_NOTHING else None
+                        await settle(desk, Planner(desk, ScheduleKind(desk)), action, since)
+                await mirror.change()

@@ -1,0 +1,81 @@
+"""After a pause or a removal, stops what a schedule has under way, or tells of it."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from coord.errors import CoordError, MaybeDone
+from coord.recipes.parts.interfaces import only
+from coord.workers.errors import NoBackfill, UnknownSchedule
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.schedules.edits import EditAuthor, EditContext
+from coord.workers.schedules.manual_runs import set_backfill_paused, site_of
+from coord.workers.schedules.requested_stops import request_stop
+from coord.workers.schedules.stored_form import decode_backfill
+from coord.workers.schedules.unended import (
+    ALL_RUNS,
+    StoppedRuns,
+    Wanted,
+    cancel_started,
+    find_started,
+    unended_runs,
+)
+
+IDS_TOLD = 3
+
+
+async def stop_runs(desk: EditContext, wanted: Wanted, by: str) -> dict[str, StoppedRuns]:
+    """Stop the runs of some schedules; return what was done for those that had any."""
+    site, signed = site_of(desk), await desk.with_user(EditAuthor("stop", by))
+    reason = f"{signed.by or signed.user} has stopped the runs of its schedule"
+
+    async def pause_backfill(name: str) -> None:
+        if wanted[name] == ALL_RUNS and await _is_backfilling(desk, name):
+            with suppress(NoBackfill, UnknownSchedule):
+                await set_backfill_paused(desk, name, paused=True)
+
+    async def stop(name: str) -> StoppedRuns:
+        with if_permitted():
+            return await cancel_started(site, found[name], reason)
+        return await request_stop(site, name, wanted[name], reason)
+
+    await with_each([*wanted], pause_backfill)
+    found = await find_started(site, wanted) if wanted else {}
+    return dict(zip(found, await with_each([*found], stop), strict=True))
+
+
+async def after_stopping(
+    desk: EditContext, names: Sequence[str], by: str, *, stop: bool
+) -> dict[str, list[str]]:
+    """Stop the runs of schedules that were paused or removed, or not; return warnings by name.
+
+    Raises:
+        MaybeDone: that has failed, although the schedules are paused or removed.
+    """
+    try:
+        if stop:
+            stopped = await stop_runs(desk, dict.fromkeys(names, ALL_RUNS), by)
+            return {name: [each.warning] for name, each in stopped.items() if each.warning}
+        told = await with_each(names, lambda name: _still_under_way(desk, name))
+    except CoordError as error:
+        failure = f"no further run starts, but those under way may go on: {error}"
+        if stop:
+            raise MaybeDone(failure) from error
+        told = [[failure] for _ in names]
+    return {name: texts for name, texts in zip(names, told, strict=True) if texts}
+
+
+async def _still_under_way(desk: EditContext, name: str) -> list[str]:
+    found = []
+    if runs := await unended_runs(site_of(desk), name):
+        ids = ", ".join(each.id for each in runs[-IDS_TOLD:])
+        some = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
+        found.append(f"{some} not ended, and will go on unless you stop its runs: {ids}")
+    if await _is_backfilling(desk, name):
+        found.append("its backfill goes on unless you stop its runs")
+    return found
+
+
+async def _is_backfilling(desk: EditContext, name: str) -> bool:
+    kv = only(await desk.client.get(desk.places.backfill(name)))
+    return bool(kv and (backfill := decode_backfill(kv.value)) and not backfill.paused)
