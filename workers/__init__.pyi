@@ -135,6 +135,9 @@ from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
 from coord.workers.quotas.store import QuotaStore as QuotaStore
+from coord.workers.schedules.action_plans import Planned as Planned
+from coord.workers.schedules.action_records import ScheduleAction as ScheduleAction
+from coord.workers.schedules.actions import ActionResult as ActionResult
 from coord.workers.schedules.day_list import DayPage as DayPage
 from coord.workers.schedules.day_list import DueTime as DueTime
 from coord.workers.schedules.intervals import IntervalRecord as IntervalRecord
@@ -149,6 +152,7 @@ from coord.workers.schedules.schedule import Schedule as Schedule
 from coord.workers.schedules.schedule import ScheduleRule as ScheduleRule
 from coord.workers.schedules.schedule import schedule_for as schedule_for
 from coord.workers.schedules.store import ScheduleStore as ScheduleStore
+from coord.workers.schedules.unended import StoppedRuns as StoppedRuns
 from coord.workers.steward.chore import Chore as Chore
 from coord.workers.steward.chore import Tenure as Tenure
 from coord.workers.steward.chore import Term as Term

@@ -39,15 +39,22 @@ from coord.workers.pipelines.retry_plan import StageRetry
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
+from coord.workers.schedules.action_plans import ManyAction, Planned
+from coord.workers.schedules.action_records import ScheduleAction
+from coord.workers.schedules.action_work import Progress
+from coord.workers.schedules.actions import ActionResult
 from coord.workers.schedules.day_list import DayPage
-from coord.workers.schedules.edits import Version
+from coord.workers.schedules.edits import Change
+from coord.workers.schedules.history import Version
 from coord.workers.schedules.intervals import IntervalRecord
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.listing import SortBy
 from coord.workers.schedules.manual_runs import Day
+from coord.workers.schedules.removed import RemovedPage
 from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
 from coord.workers.schedules.store import Listed, Preview, SchedulePage
+from coord.workers.schedules.unended import StoppedRuns
 
 class ActivityLog:
     """The log of one space."""
@@ -55,6 +62,16 @@ class ActivityLog:
         """Record the changes made inside, when it ends; also those before an error."""
     def record(self, action: str, kind: str, name: str, detail: str = ..., by: str = ...) -> None:
         """Record a change that has been made; if that fails, it is only logged."""
+    def record_many(
+        self,
+        action: str,
+        kind: str,
+        names: Sequence[str],
+        detail: str = ...,
+        by: str = ...,
+        action_id: str = ...,
+    ) -> None:
+        """Like `record`, for one change to many."""
     def newest(self) -> Iterator[tuple[str, Activity]]:
         """Yield all records with their ids, newest first."""
 
@@ -453,8 +470,21 @@ class ScheduleStore:
         """Return what `update` would make of a change to a valid schedule; nothing is changed."""
     def drift(self, name: str = ...) -> dict[str, Drift]:
         """Return how the schedules that code or files declare differ from these, by name."""
-    def pause(self, name: str, *, until: Day | None = ..., by: str = ..., why: str = ...) -> int:
-        """Stop a schedule until it is resumed; jobs already enqueued continue."""
+    def pause(
+        self,
+        name: str,
+        *,
+        until: Day | None = ...,
+        by: str = ...,
+        why: str = ...,
+        stop_runs: bool = ...,
+        warn: Callable[[str], object] | None = ...,
+    ) -> int:
+        """Let a schedule start no further run until it is resumed."""
+    def unended(self, name: str) -> tuple[RunRecord, ...]:
+        """Return the runs in the history of a schedule that wait or run, even if it was removed."""
+    def stop_runs(self, name: str, *, by: str = ...) -> StoppedRuns:
+        """Cancel a schedule's unended runs and the jobs that they spawned; pause its backfill."""
     def skip(self, name: str, *, due: Day | None = ..., by: str = ..., why: str = ...) -> int:
         """Leave out the next due time, or the one given as a time or as the day that has only it."""
     def unskip(self, name: str, *, by: str = ..., why: str = ...) -> int:
@@ -462,13 +492,28 @@ class ScheduleStore:
     def expire(self) -> tuple[str, ...]:
         """Delete the schedules whose `forget_after` has passed, and return their names."""
     def resume(
-        self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
+        self,
+        name: str,
+        *,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        at: Day | None = ...,
     ) -> int:
         """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
     def remove(
-        self, name: str, *, by: str = ..., why: str = ..., revision: int | None = ...
+        self,
+        name: str,
+        *,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        stop_runs: bool = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> int:
         """Remove a schedule; its history remains, and `undo` restores it."""
+    def removed(self, *, after: int = ..., limit: int = ...) -> RemovedPage:
+        """Return a page of removed schedules, newest first; `after` is that of the last page."""
     def undo(
         self,
         name: str,
@@ -477,8 +522,59 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         revision: int | None = ...,
+        next_period: bool = ...,
+        warn: Callable[[str], object] | None = ...,
     ) -> int:
-        """Restore the previous version, or version `to`, as a new edit that applies from now on."""
+        """Restore the previous settings, or those of version `to`, as a new edit from now on."""
+    def plan_restore(self, name: str, *, to: int | None = ..., next_period: bool = ...) -> Planned:
+        """Return what `undo` would do; nothing is changed."""
+    def act_on_many(
+        self,
+        action: ManyAction,
+        names: Iterable[str],
+        *,
+        until: Day | None = ...,
+        stop_runs: bool = ...,
+        by: str = ...,
+        why: str = ...,
+        idempotency_key: str | None = ...,
+    ) -> ActionResult:
+        """Pause, resume, skip, remove or run many schedules, as one action with one undo."""
+    def plan_action(
+        self, action: ManyAction, names: Iterable[str], *, until: Day | None = ...
+    ) -> tuple[Planned, ...]:
+        """Return what `act_on_many` would do to each schedule; nothing is changed."""
+    def update_many(
+        self,
+        changes: Mapping[str, Change],
+        *,
+        what: str = ...,
+        by: str = ...,
+        why: str = ...,
+        revisions: Mapping[str, int] | None = ...,
+        next_period: bool = ...,
+        stop_runs: bool = ...,
+        progress: Progress | None = ...,
+    ) -> ActionResult:
+        """Create, change and remove many schedules, all or none, as one action with one undo."""
+    def plan_many(
+        self, changes: Mapping[str, Change], *, next_period: bool = ...
+    ) -> tuple[Planned, ...]:
+        """Return what `update_many` would do to each schedule, or why it would fail."""
+    def actions(self) -> Iterator[ScheduleAction]:
+        """Yield the actions on many schedules of the last 30 days, newest first."""
+    def undo_action(
+        self,
+        action: str,
+        *,
+        by: str = ...,
+        why: str = ...,
+        next_period: bool = ...,
+        stop_runs: bool = ...,
+    ) -> ActionResult:
+        """Take back the action on many schedules that has this id, but nothing that was done since."""
+    def plan_undo(self, action: str, *, next_period: bool = ...) -> tuple[Planned, ...]:
+        """Return what `undo_action` would change or leave alone; nothing is changed."""
     def forget(self, name: str) -> int:
         """Remove a schedule with its state and history; only its jobs remain."""
     def run(

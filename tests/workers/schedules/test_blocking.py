@@ -20,9 +20,11 @@ def test_a_program_without_a_loop_edits_looks_and_undoes(tmp_path: Path) -> None
         schedules.set(Schedule("s", Job("f"), Every(60_000)), by="ann")
         assert [each.schedule.name for each in schedules.list()] == ["s"]
         assert len(schedules.next("s", 3)) == 3
-        schedules.pause("s")
-        schedules.undo("s")
+        schedules.edit("s", every_ms=1_000)
+        schedules.undo_action(schedules.act_on_many("pause", ["s"]).id)
+        schedules.undo("s", to=1)
         assert not schedules.find("s").schedule.paused
+        assert [each.what for each in schedules.actions()] == ["undo", "pause"]
         with pytest.raises(UnknownSchedule):
             schedules.run("t")
         name, schedule = next(schedules.changes())
