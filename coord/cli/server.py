@@ -138,7 +138,7 @@ def set_up(
     if is_new:
         _refuse_unusable_ports(wanted)
     entries = plan(machine, wanted)
-    _show(entries, dry_run=dry_run)
+    show(entries, dry_run=dry_run)
     if dry_run:
         return
     if is_new:
@@ -150,14 +150,6 @@ def set_up(
     if start(machine, wanted):
         _wait_until_serving(machine, wanted)
     click.echo("\n".join(_next_steps(machine, wanted)))
-
-
-def prepare(machine: Machine, wanted: Server, *, dry_run: bool = False) -> None:
-    """Show the files of a server, and write those that are missing."""
-    entries = plan(machine, wanted)
-    _show(entries, dry_run=dry_run)
-    if not dry_run:
-        writer.write(machine, entries)
 
 
 def start(machine: Machine, wanted: Server) -> bool:
@@ -191,7 +183,7 @@ def _wanted(
     own = folder.certificate_file("member")
     if own.exists() and given["host"] not in read_certificate(own.read_bytes()).hosts:
         raise Misuse(f"{own} is not valid for {given['host']}; delete it to get a new one")
-    if folder.certificate_file(AUTHORITY).exists():
+    if own.exists() or folder.certificate_file(AUTHORITY).exists():
         authority = folder.read(AUTHORITY)
     else:
         authority = make_authority(datetime.now(UTC).replace(microsecond=0), AUTHORITY_DAYS)
@@ -250,7 +242,8 @@ def _refuse_unusable_ports(wanted: Server) -> None:
             ) from error
 
 
-def _show(entries: list[Entry], *, dry_run: bool) -> None:
+def show(entries: list[Entry], *, dry_run: bool) -> None:
+    """Print which of the entries are written, and which are kept."""
     new, width = writer.missing(entries), max(len(str(each.path)) for each in entries)
     for entry in entries:
         verb = "keep" if entry not in new else "would write" if dry_run else "write"
@@ -323,6 +316,10 @@ def connection(
 
     It has the addresses of all present members, the user's password, and the authority to trust.
     Keep it as secret as a password.
+
+    \b
+    Example:
+        coord server connection app --out /srv/shop/app.conn
     """
     file = machine.connection(user)
     if not file.exists():

@@ -182,36 +182,46 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
         )
         yield Entry(machine.etc / "console.env", "variables of the console", console, 0o600)
     if server.app:
-        worker = {"app": server.app, "queues": "*", "grace": _GRACE_S}
-        text = _toml("worker", {**worker, "endpoints": machine.connection("worker")})
-        yield Entry(machine.etc / "worker-app.toml", "settings of the worker", text)
+        worker = _toml("worker", {"app": server.app, "queues": "*", "grace": _GRACE_S})
+        yield Entry(machine.etc / "worker-app.toml", "settings of the worker", worker)
+        variables = _variables(COORD_ENDPOINTS=machine.connection("worker"))
+        yield Entry(machine.etc / "worker-app.env", "variables of its jobs", variables, 0o600)
 
 
 def _units(machine: Machine, server: Server) -> Iterator[Entry]:
     place = _backup_place(machine, server)
+    mounts = "" if "://" in place else f"RequiresMountsFor={place}\n"
     changes = {
-        "/opt/coord/bin/coord": _program(machine),
-        "/etc/coord": _plain(machine.etc),
-        "/var/lib/coord": _plain(machine.data(server.name).parent),
-        "RequiresMountsFor=/var/backups/coord-continuous\n": (
-            "" if "://" in place else f"RequiresMountsFor={place}\n"
-        ),
+        "RequiresMountsFor=/var/backups/coord-continuous\n": mounts,
         "/var/backups/coord-continuous": place,
         "/srv/app": _plain(server.app_dir),
         # Units stop in the reverse order, so the member still takes the results of the last jobs.
         "After=network-online.target": f"After=network-online.target coord@{server.name}.service",
     }
-    wanted = {re.sub(r"@.*|\.timer", "", each) for each in server.services}
-    files = (resources.files(__package__) / "units").iterdir()
-    for file in sorted(files, key=lambda file: file.name):
-        if re.sub(r"@?\.\w+$", "", file.name) not in wanted:
-            continue
-        is_member = file.name == "coord@.service"
-        found = [old for old in changes if not (is_member and old.startswith("After="))]
-        text = re.sub(
-            "|".join(map(re.escape, found)), lambda old: changes[old[0]], file.read_text()
-        )
-        yield Entry(machine.units / file.name, "unit", text.encode())
+    yield member_unit(machine)
+    for service in server.services[1:]:
+        stem = re.sub(r"(?<=@).*|\.timer", "", service)
+        yield _unit(machine, f"{stem}.service", changes)
+        if service.endswith(".timer"):
+            yield _unit(machine, service, changes)
+
+
+def member_unit(machine: Machine) -> Entry:
+    """Return the unit of the member, which is the same whatever else a machine runs."""
+    return _unit(machine, "coord@.service", {})
+
+
+def _unit(machine: Machine, name: str, own_changes: Mapping[str, str]) -> Entry:
+    changes = {
+        "/opt/coord/bin/coord": _program(machine),
+        "/etc/coord": _plain(machine.etc),
+        "/var/lib/coord": _plain(machine.data("")),
+        **own_changes,
+    }
+    shipped = (resources.files("coord.machine") / "units" / name).read_text()
+    # In one pass, so that no new path is taken for an old one.
+    text = re.sub("|".join(map(re.escape, changes)), lambda old: changes[old[0]], shipped)
+    return Entry(machine.units / name, "unit", text.encode())
 
 
 def _backup_place(machine: Machine, server: Server) -> str:

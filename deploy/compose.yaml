@@ -1,0 +1,91 @@
+# One server with TLS and log-ins: a member, workers, the console and a continuous backup.
+#
+#     make image                                    # builds the image coord
+#     APP=shop APP_DIR=/srv/app docker compose -f deploy/compose.yaml up -d
+#
+# deploy/README.md says how to log in, and how to connect your programs.
+name: coord
+
+x-service: &service
+  image: coord
+  restart: unless-stopped
+  # The check of the image asks the port of a member.
+  healthcheck: {disable: true}
+  depends_on:
+    member: {condition: service_healthy}
+
+services:
+  # Runs before every start, and only adds what is missing. Each service gets a volume with just the
+  # secrets that it needs, so no job can read the key of the member or the password of root.
+  set-up:
+    image: coord
+    user: root
+    healthcheck: {disable: true}
+    environment:
+      COORD_ROOT: /server
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        coord server set-up --host member
+        cd /server/etc/coord
+        coord cert renew --dir tls
+        cp worker.conn /secrets/worker/
+        cp app.conn /secrets/app/
+        cp backup.conn /secrets/backup/
+        cp page.conn tls/console.crt tls/console.key /secrets/console/
+        chown -R 999:999 tls/member.key /server/var /secrets /backup
+    volumes:
+      - server:/server
+      - backup:/backup
+      - worker-secrets:/secrets/worker
+      - app-secrets:/secrets/app
+      - backup-secrets:/secrets/backup
+      - console-secrets:/secrets/console
+
+  member:
+    image: coord
+    restart: unless-stopped
+    command: [--config, /server/etc/coord/n1.toml, --name, n1, --data-dir, /server/var/lib/coord/n1]
+    healthcheck: {interval: 5s, start_period: 2m}
+    volumes: [server:/server]
+    depends_on:
+      set-up: {condition: service_completed_successfully}
+
+  worker:
+    <<: *service
+    # If your jobs need other packages, build an image FROM coord that has them.
+    image: ${APP_IMAGE:-coord}
+    entrypoint: [coord, worker, start, --app, "${APP:?name the module of your App}", --queues, "*", --grace, "60"]
+    # TERM goes to the worker alone. This is more than --grace, twice --cleanup and --ttl together.
+    stop_grace_period: 90s
+    working_dir: /srv/app
+    environment:
+      COORD_ENDPOINTS: /secrets/worker/worker.conn
+    volumes:
+      - ${APP_DIR:?name the folder of your application}:/srv/app:ro
+      - worker-secrets:/secrets/worker:ro
+    deploy: {replicas: 2}
+
+  console:
+    <<: *service
+    entrypoint: [coord, console, --listen, "0.0.0.0:7480", --allow-remote, --name, localhost,
+                 --cert-file, /secrets/console/console.crt, --key-file, /secrets/console/console.key]
+    environment:
+      COORD_ENDPOINTS: /secrets/console/page.conn
+    ports: ["127.0.0.1:7480:7480"]
+    volumes: [console-secrets:/secrets/console:ro]
+
+  backup:
+    <<: *service
+    entrypoint: [coord, backup, follow, /backup]
+    environment:
+      COORD_ENDPOINTS: /secrets/backup/backup.conn
+    volumes: [backup-secrets:/secrets/backup:ro, backup:/backup]
+
+volumes:
+  server:
+  backup:
+  worker-secrets:
+  app-secrets:
+  backup-secrets:
+  console-secrets:
