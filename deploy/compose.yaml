@@ -46,6 +46,8 @@ services:
     image: coord
     restart: unless-stopped
     command: [--config, /server/etc/coord/n1.toml, --name, n1, --data-dir, /server/var/lib/coord/n1]
+    environment:
+      COORD_ROOT: /server
     healthcheck: {interval: 5s, start_period: 2m}
     volumes: [server:/server]
     depends_on:

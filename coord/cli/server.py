@@ -45,15 +45,18 @@ def root_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options for what runs beside the member, passed as `services`: fields of `Server`."""
+    """Add the options for what runs beside the member, passed as `services`: fields of `Server`.
+
+    The command also needs `root_option`.
+    """
 
     @click.option(
         "-A", "--app", metavar="MODULE[:APP]", default="",
         help="Run a worker for all queues of this application.",
     )  # fmt: skip
     @click.option(
-        "--app-dir", metavar="FOLDER", type=click.Path(path_type=Path), default="/srv/app",
-        show_default=True, help="The folder of that application.",
+        "--app-dir", metavar="FOLDER", type=click.Path(path_type=Path),
+        help="The folder of that application. Default: /srv/app.",
     )  # fmt: skip
     @click.option(
         "--space", default="coord/", show_default=True, help="Job space of that application."
@@ -63,7 +66,10 @@ def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Folder or URL of the continuous backup. Default: /var/backups/coord-continuous.",
     )  # fmt: skip
     @functools.wraps(command)
-    def run(*args: Any, app: str, app_dir: Path, space: str, backup: str, **others: Any) -> Any:
+    def run(
+        *args: Any, app: str, app_dir: Path | None, space: str, backup: str, **others: Any
+    ) -> Any:
+        app_dir = app_dir or others["machine"].root / "srv/app"
         if app and not app_dir.is_dir():
             raise click.UsageError(f"{app_dir} is no folder; name that of {app} with --app-dir")
         services = {"app": app, "app_dir": app_dir.absolute(), "space": space, "backup": backup}

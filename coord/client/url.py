@@ -154,7 +154,10 @@ def _split(url: str, *, is_first: bool) -> tuple[str, SplitResult]:
         parts = urlsplit(f"//{url[found.end() :] if found else url}")
         is_valid = parts.port is not None or not parts.netloc.endswith(":")
         # A password that was cut at one of the characters below leaves its @ behind.
-        is_cut = "@" in parts.fragment or "@" in parts.query.partition("=")[0]
+        is_cut = "@" in parts.fragment or any(
+            "@" in pair and pair.partition("=")[0] not in _FILE_OPTIONS
+            for pair in parts.query.split("&")
+        )
         is_cut |= not (found or is_first) and bool(parts.username) and parts.password is None
     except ValueError:
         is_valid = is_cut = False

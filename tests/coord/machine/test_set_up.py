@@ -1,0 +1,202 @@
+"""What `coord server set-up` writes, keeps and refuses; no member runs here."""
+
+import os
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from coord.certificates.certificate import Kind, read_certificate
+from coord.cli.main import main
+from coord.cli.settings_file import read_settings
+from coord.client.url import read_connection
+from coord.errors import NotDone
+from coord.machine import writer
+from coord.machine.layout import USERS, Machine
+from coord.testing.local_cluster import free_base_port
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    def add_users(machine, name, peer, folder, space):
+        folder.mkdir()
+        (folder / "identity").write_text(name)
+
+    monkeypatch.setattr("coord.cli.server.add_users", add_users)
+    monkeypatch.setattr("coord.cli.server.check_installed", lambda: None)
+    (tmp_path / "srv/app").mkdir(parents=True)
+    return Machine(tmp_path)
+
+
+def set_up(machine, *words, code=0):
+    done = CliRunner().invoke(main, ["server", "set-up", "--root", str(machine.root), *words])
+    assert done.exit_code == code, (done.output, done.exception)
+    return done.output
+
+
+@pytest.fixture
+def first():
+    return ("--host", "127.0.0.1", "--port", str(free_base_port(8)))
+
+
+def files(machine):
+    return {path: path.read_bytes() for path in machine.root.rglob("*") if path.is_file()}
+
+
+def test_a_dry_run_names_every_file_and_writes_none(machine, first):
+    shown = set_up(machine, *first, "-A", "shop", "--dry-run")
+    assert [path.name for path in machine.root.iterdir()] == ["srv"]
+    set_up(machine, *first, "-A", "shop")
+    assert [path.name for path in files(machine) if f"would write {path} " not in shown] == [
+        "identity"
+    ]
+
+
+@pytest.mark.parametrize("umask", [0o000, 0o077])
+def test_only_secrets_are_closed_whatever_the_umask_and_none_is_printed(machine, first, umask):
+    before = os.umask(umask)
+    try:
+        shown = set_up(machine, *first, "-A", "shop")
+    finally:
+        os.umask(before)
+    passwords = machine.passwords()
+    assert len(set(passwords.values())) == len(USERS)
+    assert [each for each in passwords.values() if each in shown] == []
+    secrets = (b"PRIVATE KEY", *(each.encode() for each in passwords.values()))
+    for path, content in files(machine).items():
+        is_secret = path.suffix == ".env" or any(each in content for each in secrets)
+        if machine.etc in path.parents:
+            assert path.stat().st_mode & 0o777 == (0o600 if is_secret else 0o644), path
+    assert {path.stat().st_mode & 0o777 for path in (machine.etc, machine.tls)} == {0o755}
+
+
+def test_each_service_gets_only_its_own_secrets(machine, first, monkeypatch):
+    planned = []
+    write = writer.write
+    monkeypatch.setattr(writer, "write", lambda *given: (planned.extend(given[1]), write(*given)))
+    set_up(machine, *first, "-A", "shop")
+    assert {each.path.name: each.owner for each in planned if each.owner != "root"} == {
+        "member.key": "coord",
+        "backup.conn": "coord",
+        "coord-continuous": "coord",
+        "worker.conn": "coord-worker",
+        "console.key": "coord-console",
+    }
+    assert "\nUser=coord-worker\n" in (machine.units / "coord-worker@.service").read_text()
+    assert read_certificate((machine.tls / "console.crt").read_bytes()).kind is Kind.SERVER
+    assert "user" not in read_connection(str(machine.connection("page"))).access
+
+
+def test_a_repetition_keeps_every_edit_and_adds_what_is_missing(machine, first):
+    set_up(machine, *first)
+    for path in (machine.settings("n1"), machine.units / "coord@.service"):
+        path.write_text(f"{path.read_text()}# mine\n")
+    before = files(machine)
+    set_up(machine, "-A", "shop")
+    after = files(machine)
+    assert {path: after[path] for path in before} == before
+    added = {path.name for path in after.keys() - before.keys()}
+    assert added == {"worker-app.toml", "worker-app.env", "coord-worker@.service"}
+
+
+def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monkeypatch):
+    def fail(machine, name, peer, folder, space):
+        folder.mkdir()
+        raise NotDone("the disk is full")
+
+    with monkeypatch.context() as failing:
+        failing.setattr("coord.cli.server.add_users", fail)
+        set_up(machine, *first, code=1)
+    assert not machine.data("n1").exists()
+    passwords = machine.passwords()
+    set_up(machine)
+    assert [path.name for path in machine.data("n1").parent.iterdir()] == ["n1"]
+    assert machine.passwords() == passwords
+
+
+def test_lost_data_never_become_an_empty_store(machine, first):
+    set_up(machine, *first)
+    shutil.rmtree(machine.data("n1"))
+    assert "are gone" in set_up(machine, code=2)
+    assert "initial-cluster" not in read_settings(str(machine.settings("n1")), "serve")
+
+
+@pytest.mark.parametrize(
+    ("words", "cause"),
+    [
+        (("--host", "127.0.0.2"), "prepared with --host 127.0.0.1"),
+        (("--name", "n2"), "prepared with --name n1"),
+        (("--from", __file__), "has data already"),
+        (("--revision", "3"), "need --from"),
+        (("-A", "shop", "--app-dir", "/no/such"), "is no folder"),
+        (("--backup", "/my backups"), "cannot stand in a unit"),
+    ],
+)
+def test_what_does_not_fit_is_refused_and_changes_nothing(machine, first, words, cause):
+    set_up(machine, *first)
+    before = files(machine)
+    assert cause in set_up(machine, *words, code=2)
+    assert files(machine) == before
+
+
+@pytest.mark.parametrize("path", ["etc/coord/n1.toml", "var/lib/coord/n1/identity"])
+def test_a_member_that_was_made_by_hand_is_not_called_secure(machine, first, path):
+    (machine.root / path).parent.mkdir(parents=True)
+    (machine.root / path).touch()
+    assert "--from" in set_up(machine, *first, code=2)
+    assert len(files(machine)) == 1
+
+
+def test_a_taken_port_or_a_bad_name_is_refused_before_anything_is_written(machine, first):
+    with socket.create_server(("127.0.0.1", int(first[-1]) + 1)):
+        assert "cannot listen" in set_up(machine, *first, code=2)
+    assert "only letters" in set_up(machine, *first, "--name", "../n1", code=2)
+    assert "give --host" in set_up(machine, code=2)
+    assert files(machine) == {}
+
+
+def test_new_addresses_leave_the_passwords(machine, first):
+    set_up(machine, *first)
+    passwords, addresses = machine.passwords(), ("tls://10.0.0.2:7412", "tls://10.0.0.3:7412")
+    writer.set_addresses(machine, addresses)
+    assert {read_connection(str(each)).addresses for each in machine.etc.glob("*.conn")} == {
+        addresses
+    }
+    assert machine.passwords() == passwords
+    assert machine.connection("root").stat().st_mode & 0o777 == 0o600
+
+
+def test_the_worker_has_time_for_its_jobs_and_stops_before_the_member(machine, first):
+    set_up(machine, *first, "-A", "shop")
+    lines = (machine.units / "coord-worker@.service").read_text().splitlines()
+    unit = dict(line.split("=", 1) for line in lines if "=" in line)
+    start = main.get_command(None, "worker").commands["start"]
+    default = {each.name: each.default for each in start.params}
+    grace = read_settings(str(machine.etc / "worker-app.toml"), "worker")["grace"]
+    assert int(unit["TimeoutStopSec"]) > grace + 2 * default["cleanup_s"] + default["ttl_ms"]
+    assert (unit["KillMode"], unit["After"].split()[-1]) == ("mixed", "coord@n1.service")
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+@pytest.mark.parametrize("backup", ["", "s3://bucket/coord"])
+def test_systemd_accepts_the_written_units(machine, first, backup):
+    set_up(machine, *first, "-A", "shop", "--backup", backup)
+    units = sorted(machine.units.iterdir())
+    done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")
+    follow = (machine.units / "coord-backup-follow.service").read_text()
+    assert f" backup follow {backup or machine.backups}\n" in follow
+
+
+def test_the_package_has_the_units_of_deploy():
+    """`make manifests` copies them."""
+    units = list((REPOSITORY / "coord/machine/units").iterdir())
+    assert units
+    for unit in units:
+        assert unit.read_text() == (REPOSITORY / "deploy/systemd" / unit.name).read_text()
