@@ -3,8 +3,8 @@
 A running job must learn that it is cancelled, and waiting jobs can be taken back, so another thread
 has to read meanwhile. An idle child reads on the thread that runs the jobs, because passing a short
 job between threads would take longer than the job. For the same reason, the listener is not woken
-for each job. While jobs keep coming, it checks regularly whether one has been running for a while,
-and starts to read only then.
+for each job of a stream. While short jobs keep coming, it checks regularly whether one has been
+running for a while, and starts to read only then. After a long job or a pause, it sleeps.
 """
 
 import contextlib
@@ -14,6 +14,7 @@ import select
 import threading
 import time
 from collections.abc import Callable
+from queue import SimpleQueue
 from types import FrameType
 
 import msgspec
@@ -33,7 +34,7 @@ from coord.workers.child_protocol import (
 READ_BYTES = 64 * 1024  # the capacity of a pipe
 POLL_S = 0.01
 """Interval of the checks; reading starts after a job has run for one to two intervals."""
-IDLE_POLLS = 100  # checks without a job, after which the listener sleeps until the next one
+IDLE_POLLS = 2  # checks without a job, after which the listener sleeps until the next one
 Take = Callable[[list[ToChild] | None], None]
 
 
@@ -136,7 +137,9 @@ class Listener:
         self._pause = pause
         self._wanted = False
         self._ends = 0
-        self._awake = threading.Event()
+        self._is_dozing = False
+        # Not an Event, which the exception of a signal handler can leave locked or half set.
+        self._alarm: SimpleQueue[None] = SimpleQueue()
         self._reading = threading.Lock()
         self._wake_fd, self._waker_fd = os.pipe()
         os.set_blocking(self._wake_fd, False)
@@ -145,8 +148,8 @@ class Listener:
     def begin(self) -> None:
         """Start reading soon, unless `end` is called first."""
         self._wanted = True
-        if not self._awake.is_set():
-            self._awake.set()
+        if self._is_dozing:
+            self._alarm.put(None)
 
     def end(self) -> None:
         """Stop reading; when this returns, `take` has returned for everything that was read."""
@@ -173,11 +176,15 @@ class Listener:
             else:
                 with self._reading:
                     is_open = self._read()
+                idle_polls = IDLE_POLLS  # beside so long a job, being woken costs little
 
     def _doze(self) -> None:
-        self._awake.clear()
+        self._is_dozing = True
         if not self._wanted:  # a `begin` before the line above did not wake this thread
-            self._awake.wait()
+            self._alarm.get()
+        self._is_dozing = False
+        while not self._alarm.empty():  # each job until now has rung
+            self._alarm.get()
 
     def _read(self) -> bool:
         """Read until `end` is called; return whether the pipe is still open."""

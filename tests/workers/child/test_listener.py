@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import attrs
 import pytest
 
-from coord.workers.child.channel import Channel, Listener
+from coord.workers.child.channel import POLL_S, Channel, Listener
 from coord.workers.child_protocol import Cancel, Recall, ToChild, pack
 
 DEADLINE_S = 60.0
@@ -123,6 +123,26 @@ def test_it_wakes_up_for_a_job_after_a_long_rest(pipe: Pipe) -> None:
         pipe.wait()
         listener.end()
     assert len(pipe.taken) == 3
+
+
+def test_a_long_job_costs_one_look_and_none_follows_it(pipe: Pipe) -> None:
+    dozing, looks = threading.Semaphore(0), []
+
+    class Telling(Listener):
+        def _doze(self) -> None:
+            looks.append("doze")
+            dozing.release()
+            super()._doze()
+
+    listener = Telling(pipe.channel, pipe.take, looks.append)
+    assert dozing.acquire(timeout=DEADLINE_S)
+    assert looks == [POLL_S, POLL_S, "doze"]
+    listener.begin()
+    pipe.ask(Recall())
+    pipe.wait()
+    listener.end()
+    assert dozing.acquire(timeout=DEADLINE_S)
+    assert looks[3:] == [POLL_S, "doze"]
 
 
 def test_the_end_of_the_pipe_is_told(pipe: Pipe) -> None:
