@@ -22,7 +22,13 @@ from coord.protocol.requests import Put, RangeReply
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL, RELEASES, newer_parts
+from coord.workers.jobs.stored_fields import (
+    NEWEST_LEVEL,
+    OLDEST_LEVEL,
+    RELEASES,
+    newer_parts,
+    unlike,
+)
 
 TRUSTED_MS = 1_000  # a level falls when an older worker starts, so an answer is not kept for long
 # Level 1 has no number in the store. Its programs count these flags instead.
@@ -87,7 +93,7 @@ class FormatLevel:
         Raises:
             Refused: a worker of a lower level is running; the message names the field.
         """
-        if newest := max(newer_parts(records), default=None):
+        if newest := max(newer_parts(unlike(records)), default=None):
             await self.require(*newest)
 
 

@@ -1,7 +1,9 @@
 """The format levels that stored fields and structs name; see `format_level` for the rules."""
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
+from operator import attrgetter
 from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
@@ -44,6 +46,21 @@ def newer_parts(value: object) -> Iterator[tuple[int, str]]:
                 if level:
                     yield level, f"`{name.removesuffix('_ms')}` of a {kind.__name__}"
                 yield from newer_parts(found)
+
+
+def unlike(records: Iterable[msgspec.Struct]) -> list[msgspec.Struct]:
+    """Return records without those whose `newer_parts` must equal those of the one before."""
+    return [
+        next(alike)
+        for kind, of_kind in groupby(records, type)
+        for _, alike in groupby(of_kind, _deciding(kind))
+    ]
+
+
+@functools.cache
+def _deciding(kind: type[msgspec.Struct]) -> Callable[[object], object]:
+    """Return a function that gets all of a record on which its level depends."""
+    return attrgetter("__class__", *(name for name, _, _ in _fields_to_look_at(kind)))
 
 
 @functools.cache

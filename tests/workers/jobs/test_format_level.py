@@ -13,7 +13,7 @@ from coord.workers.jobs.format_level import (
     announcing,
 )
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.stored_fields import Since, level_of
+from coord.workers.jobs.stored_fields import Since, level_of, unlike
 from coord.workers.testing.hand_timer import HandTimer
 
 PLACES = KeyLayout()
@@ -77,3 +77,14 @@ async def test_a_running_program_notices_that_the_level_has_fallen():
     assert await levels.is_reached(2)
     timer.advance(TRUSTED_MS)
     assert not await levels.is_reached(2)
+
+
+@pytest.mark.parametrize("newer", [Whole(one=Part(1)), Part(1), NewKind()])
+@in_loop
+async def test_one_new_record_is_found_among_many_alike(newer):
+    client = LocalCluster().client()
+    await register(client, "old", 1)
+    alike = [Whole(size, Part()) for size in range(5)]
+    assert unlike([*alike, newer, *alike]) == [alike[0], newer, alike[0]]
+    with pytest.raises(Refused, match="needs format level 2"):
+        await FormatLevel(client, PLACES).check(*alike, newer, *alike)
