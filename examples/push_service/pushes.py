@@ -8,6 +8,7 @@ In this folder, start a worker and the console, and import the spreadsheet there
     coord schedule day tomorrow --zone Europe/Berlin
 """
 
+from datetime import timedelta
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -18,7 +19,7 @@ app = App()
 
 
 # A push that is half an hour late does more harm than good.
-@app.job(queue="push", max_attempts=5, expires_after="30m")
+@app.job(queue="push", max_attempts=5, expires_after=timedelta(minutes=30))
 def push(
     ctx: Context,
     text: Annotated[str, Meta(min_length=1, max_length=178)],
