@@ -80,6 +80,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.schedules.action_records": "ScheduleAction",
         "coord.workers.schedules.actions": "ActionResult",
         "coord.workers.schedules.unended": "StoppedRuns",
+        "coord.workers.schedules.sheets.changes": "BadRow CellChange ChangePlan RowChange",
         "coord.workers.schedules.intervals": "IntervalRecord",
         "coord.workers.schedules.runs": "RunRecord",
         "coord.workers.timetable.calendar": "Calendar",

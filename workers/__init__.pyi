@@ -151,6 +151,10 @@ from coord.workers.schedules.schedule import Overlap as Overlap
 from coord.workers.schedules.schedule import Schedule as Schedule
 from coord.workers.schedules.schedule import ScheduleRule as ScheduleRule
 from coord.workers.schedules.schedule import schedule_for as schedule_for
+from coord.workers.schedules.sheets.changes import BadRow as BadRow
+from coord.workers.schedules.sheets.changes import CellChange as CellChange
+from coord.workers.schedules.sheets.changes import ChangePlan as ChangePlan
+from coord.workers.schedules.sheets.changes import RowChange as RowChange
 from coord.workers.schedules.store import ScheduleStore as ScheduleStore
 from coord.workers.schedules.unended import StoppedRuns as StoppedRuns
 from coord.workers.steward.chore import Chore as Chore

@@ -53,6 +53,9 @@ from coord.workers.schedules.manual_runs import Day
 from coord.workers.schedules.removed import RemovedPage
 from coord.workers.schedules.runs import RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
+from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.sheets.changes import ChangePlan
+from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.store import Listed, Preview, SchedulePage
 from coord.workers.schedules.unended import StoppedRuns
 
@@ -677,6 +680,40 @@ class ScheduleStore:
         limit: int = ...,
     ) -> DayPage:
         """Return a page of the due times of all schedules on a day, with what was or will be sent."""
+    def export_csv(
+        self,
+        text: str = ...,
+        *,
+        paused: bool | None = ...,
+        failed: bool = ...,
+        separator: Separator = ...,
+    ) -> bytes:
+        """Return the schedules that `search` finds as a CSV file, whose import changes nothing."""
+    def plan_import(
+        self,
+        data: bytes,
+        *,
+        zone: str = ...,
+        encoding: str = ...,
+        dates: DateOrder = ...,
+        next_period: bool = ...,
+        progress: Progress | None = ...,
+    ) -> ChangePlan:
+        """Return what a CSV file would create and change, and its bad rows; nothing is changed."""
+    def plan_edit(
+        self,
+        names: Collection[str],
+        cells: Mapping[str, str] | None = ...,
+        *,
+        replace: tuple[str, str] | None = ...,
+        next_period: bool = ...,
+        progress: Progress | None = ...,
+    ) -> ChangePlan:
+        """Return what one edit would change in many schedules; nothing is changed."""
+    def apply_plan(
+        self, plan: ChangePlan, *, by: str = ..., why: str = ..., progress: Progress | None = ...
+    ) -> ActionResult:
+        """Make all changes of a plan or none, as one action with an undo; see `update_many`."""
     def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""
     def firings(self, name: str) -> tuple[Fired, ...]:

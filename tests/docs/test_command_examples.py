@@ -150,6 +150,7 @@ def test_examples_run_on_a_schedule(line, kit, shop, shell):
     for hour in range(4):
         shell(f"schedule set report --cron '0 {hour} * * *' --job send to=ann")
     shop.app.schedule("nightly", "@daily", shop.publish.call(), params={"region": "eu"})
+    Path("pushes.csv").write_text("name,job,days,time,args.to\nlunch,send,daily,11:30,ann\n")
     if "signal" in line:
         gated = Stage("load", listed(shop.publish.call()), gate=Signal("north"))
         shop.app.schedule("nightly", "@daily", Pipeline("nightly", (gated,)))

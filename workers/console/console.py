@@ -34,6 +34,8 @@ class Console:
     statistics: StatisticsReader = field()
     schedules: ScheduleStore = field(init=False)
     """The schedules; one store for all requests, since it keeps what it has read for days."""
+    progress: dict[str, tuple[str, int, int]] = field(init=False, factory=dict)
+    """How far the imports and edits of many are that are under way: stage, done and total."""
 
     @statistics.default
     def _own_reader(self) -> StatisticsReader:

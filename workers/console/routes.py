@@ -26,6 +26,7 @@ from coord.workers.console.api import (
     runs,
     schedules,
     session,
+    sheets,
     stages,
     statistics,
     workers,
@@ -37,7 +38,7 @@ from coord.workers.console.responses import error_response, get, post
 
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, runs, calendar, gates,
-    queues, celery, workers, statistics, overview, activity, live, coordination, session,
+    queues, celery, workers, statistics, overview, activity, live, coordination, session, sheets,
 )  # fmt: skip
 
 

@@ -5,6 +5,7 @@ gaps, periods, repeats  skips and pauses until a time; edits that would send twi
 requested_runs          runs for a role that may not write to queues
 expiry                  deletes a schedule after its last run
 listing, message        finds and sorts schedules; the text by which people know one
+sheets/                 schedules as the rows of a spreadsheet: export, import, edits of many
 day_list, due_times     the due times of all schedules on a day; those of one (no I/O)
 store, edits, history   `ScheduleStore`; the transaction of an edit; versions and their undo
 stops, switches         pauses and skips apart from the settings, and the changes to them (no I/O)

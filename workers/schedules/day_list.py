@@ -20,7 +20,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import READS_MAX, read_each
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.intervals import NO_PIPELINE, Cause, Interval, started_id
+from coord.workers.jobs.intervals import NO_PIPELINE, Cause, Interval
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.unknown_fields import Decoder
@@ -292,7 +292,7 @@ def _line(entry: Entry, is_removed: bool) -> DueTime:
         started_unix_ms=run.interval.fired_unix_ms if run else 0,
         outcome=entry.outcome,
         note=entry.note,
-        id=started_id(run.id) if run and run.id != NO_PIPELINE else None,
+        id=run.id if run and run.id != NO_PIPELINE else None,
         cause=run.interval.cause if run else None,
         is_removed=is_removed,
     )

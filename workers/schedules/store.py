@@ -77,6 +77,10 @@ from coord.workers.schedules.schedule import (
     decode,
 )
 from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
+from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.sheets.changes import ChangePlan, SheetPlanner
+from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.sheets.export import exported
 from coord.workers.schedules.stored_form import decode_state, with_old_fields
 from coord.workers.schedules.unended import ALL_RUNS, StoppedRuns, unended_runs
 from coord.workers.timetable.times import dues
@@ -1003,6 +1007,97 @@ class ScheduleStore:
             day, zone, text=text, outcomes=outcomes, name=name, after=after, limit=limit
         )
 
+    async def export_csv(
+        self,
+        text: str = "",
+        *,
+        paused: bool | None = None,
+        failed: bool = False,
+        separator: Separator = ",",
+    ) -> bytes:
+        """Return the schedules that `search` finds as a CSV file, whose import changes nothing.
+
+        Pipelines are left out, and secret and encoded values are "(hidden)". With the separator
+        ";", numbers have a decimal comma.
+        """
+        found = await find_all(manual_runs.site_of(self._desk), Search(text, paused, failed))
+        return await exported([each for each, _ in found], await self._catalog(), separator)
+
+    async def plan_import(
+        self,
+        data: bytes,
+        *,
+        zone: str = "UTC",
+        encoding: str = "",
+        dates: DateOrder = "",
+        next_period: bool = False,
+        progress: Progress | None = None,
+    ) -> ChangePlan:
+        """Return what a CSV file would create and change, and its bad rows; nothing is changed.
+
+        Args:
+            data: the file, with up to 20,000 rows.
+            zone: for new schedules whose rows name none.
+            encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
+            dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
+            next_period: as for `edit`.
+            progress: gets the number of checked rows, and that of all.
+
+        Raises:
+            Misuse: the file as a whole cannot be read; the message names the cause.
+        """
+        planner = await self._sheet_planner(next_period, progress)
+        return await planner.of_file(data, zone, encoding, dates)
+
+    async def plan_edit(
+        self,
+        names: Collection[str],
+        cells: Mapping[str, str] | None = None,
+        *,
+        replace: tuple[str, str] | None = None,
+        next_period: bool = False,
+        progress: Progress | None = None,
+    ) -> ChangePlan:
+        """Return what one edit would change in many schedules; nothing is changed.
+
+        Args:
+            names: the schedules.
+            cells: new values by column, as in a file: `{"time": "10:00", "args.to": "ann"}`.
+            replace: a text, and what replaces it in titles, descriptions and plain arguments.
+            next_period, progress: as for `plan_import`.
+
+        Raises:
+            Misuse: a column is unknown, or nothing is asked for.
+        """
+        planner = await self._sheet_planner(next_period, progress)
+        return await planner.of_edit(
+            [names] if isinstance(names, str) else names, cells or {}, replace
+        )
+
+    async def apply_plan(
+        self, plan: ChangePlan, *, by: str = "", why: str = "", progress: Progress | None = None
+    ) -> ActionResult:
+        """Make all changes of a plan or none, as one action with an undo; see `update_many`.
+
+        Raises:
+            Misuse: it has a bad row.
+            ScheduleChanged: one of its schedules has changed since it was made.
+        """
+        plan.check()
+        return await self.update_many(
+            {each.name: _giving(each.after) for each in plan.planned},
+            what=plan.what,
+            by=by,
+            why=why,
+            revisions={each.name: each.revision for each in plan.planned},
+            next_period=plan.next_period,
+            progress=progress,
+        )
+
+    async def _sheet_planner(self, next_period: bool, progress: Progress | None) -> SheetPlanner:
+        catalog, now_unix_ms = await self._catalog(), self.timer.now_unix_ms()
+        return SheetPlanner(self.plan_many, catalog, now_unix_ms, next_period, progress)
+
     @cached_property
     def _days(self) -> DayList:
         return DayList(manual_runs.site_of(self._desk))
@@ -1190,3 +1285,7 @@ class ScheduleStore:
 
 def _names(given: Iterable[str]) -> Sequence[str]:
     return [given] if isinstance(given, str) else [*dict.fromkeys(given)]
+
+
+def _giving(schedule: Schedule | None) -> Change:
+    return lambda _: schedule

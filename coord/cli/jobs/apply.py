@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
-from pathlib import Path
 from typing import Any
 
 import click
@@ -11,7 +10,7 @@ import click
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.apply_source import read_sources
-from coord.cli.jobs.confirmation import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm, write_file
 from coord.cli.jobs.data_files import data_text, form_of
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.schedule_store import signed
@@ -142,17 +141,7 @@ async def export(
     if source is not None and not stored:
         raise NotDone(f"nothing belongs to the source {source!r}")
     text = data_text({"source": source, **data} if source else data, form or form_of(file, ""))
-    _write(file, text, yes)
-
-
-def _write(file: str, text: str, yes: bool) -> None:
-    if file != "-" and Path(file).exists():
-        confirm(f"replace {file}", yes)
-    try:
-        with click.open_file(file, "w", encoding="utf-8") as out:
-            out.write(text)
-    except OSError as error:
-        raise NotDone(f"cannot write {file}: {error.strerror}") from None
+    write_file(file, text.encode(), yes)
 
 
 def _print(changes: Sequence[Change], form: Format, summary: str) -> None:

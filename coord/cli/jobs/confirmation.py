@@ -1,8 +1,11 @@
-"""Asks for confirmation before something is deleted, and says how much."""
+"""Asks for confirmation before something is deleted or replaced, and says how much."""
 
 import sys
+from pathlib import Path
 
 import click
+
+from coord.errors import NotDone
 
 REASON = click.option("--reason", required=True, help="Why; it is recorded with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -22,3 +25,14 @@ def confirm(what: str, yes: bool) -> None:
             f"this would {what}; confirm with --yes", click.get_current_context()
         )
     click.confirm(f"This will {what}. Continue?", abort=True, err=True)
+
+
+def write_file(file: str, data: bytes, yes: bool) -> None:
+    """Write a file, or standard output for "-"; one that exists is replaced after `confirm`."""
+    if file != "-" and Path(file).exists():
+        confirm(f"replace {file}", yes)
+    try:
+        with click.open_file(file, "wb") as out:
+            out.write(data)
+    except OSError as error:
+        raise NotDone(f"cannot write {file}: {error.strerror}") from None

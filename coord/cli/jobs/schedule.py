@@ -9,6 +9,7 @@ from coord.cli.jobs.schedule_acts import expire, pause, remove, resume, skip, un
 from coord.cli.jobs.schedule_day import day
 from coord.cli.jobs.schedule_runs import backfill, intervals, mark_done, run, runs, signal
 from coord.cli.jobs.schedule_set import set_
+from coord.cli.jobs.schedule_sheets import edit, export, import_
 from coord.cli.jobs.schedule_store import search_options, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
@@ -46,7 +47,8 @@ _ABOUT_RUNS = (run, runs, intervals, backfill, signal, mark_done)
 for _each in (set_, pause, resume, skip, *_ABOUT_RUNS, remove, undo, expire):
     schedule.add_command(_each)
 
-schedule.add_command(day)
+for _each in (day, edit, export, import_):
+    schedule.add_command(_each)
 
 
 @schedule.command(name="list")

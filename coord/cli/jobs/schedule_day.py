@@ -48,7 +48,7 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
         found += page.due_times
     rows = [_row(each, page.zone) for each in found]
     if form is Format.JSON:
-        print_json(msgspec.to_builtins(found, enc_hook=str))
+        print_json(msgspec.to_builtins(found))
     elif form is Format.TABLE:
         print_table(("time", "outcome", "name", "title", "text", "note"), rows)
     else:

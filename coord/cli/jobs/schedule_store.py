@@ -35,13 +35,13 @@ def search_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that select schedules, passed as `search`."""
 
     @click.option(
-        "--search", "words", default="", help="Only those with these words, also in arguments."
+        "--search", "searched", default="", help="Only those with these words, also in arguments."
     )
     @click.option("--paused/--active", default=None, help="Only paused ones, or only the others.")
     @click.option("--failed", is_flag=True, help="Only those whose last due time has failed.")
     @functools.wraps(command)
-    def run(*args: Any, words: str, paused: bool | None, failed: bool, **kwargs: Any) -> Any:
-        return command(*args, search=Search(words, paused, failed), **kwargs)
+    def run(*args: Any, searched: str, paused: bool | None, failed: bool, **kwargs: Any) -> Any:
+        return command(*args, search=Search(searched, paused, failed), **kwargs)
 
     return run
 

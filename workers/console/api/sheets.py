@@ -1,0 +1,173 @@
+"""Schedules as a spreadsheet: export, import, and edits of many."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Annotated, Literal
+
+import msgspec
+from starlette.requests import Request
+
+from coord.errors import Refused
+from coord.workers.console.api.schedules import Name
+from coord.workers.console.console import console_of, schedules_with_app
+from coord.workers.console.operation import Body, JsonObject, operation
+from coord.workers.schedules.action_work import Progress
+from coord.workers.schedules.sheets.cells import DateOrder
+from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange
+from coord.workers.schedules.sheets.csv_file import ROWS_MAX, Separator
+
+Stage = Literal["checking", "saving"]
+
+
+class Checked(Body, frozen=True, kw_only=True):
+    """What imports and edits of many share.
+
+    With the `fingerprint` of a preview, the request is refused unless it still does just that.
+    `next_period` is as for the edit of one schedule. `progress` is any unique text, under which
+    /schedule-changes/progress tells how far the request is.
+    """
+
+    why: str = ""
+    fingerprint: str = ""
+    next_period: bool = False
+    progress: Annotated[str, msgspec.Meta(max_length=100)] = ""
+
+
+class Import(Checked, frozen=True):
+    """A CSV `file` in base64. `zone` is for new schedules that name none.
+
+    `encoding` and `dates`, the order in 01/02/2027, are needed only if the file does not show them.
+    """
+
+    file: bytes
+    zone: str = "UTC"
+    encoding: str = ""
+    dates: DateOrder = ""
+
+
+class Replacement(Body, frozen=True):
+    """A text to replace in titles, descriptions and arguments."""
+
+    old: str
+    new: str
+
+
+class EditOfMany(Checked, frozen=True):
+    """`cells` are new values by column, as in a spreadsheet: {"time": "10:00"}."""
+
+    names: Annotated[list[Name], msgspec.Meta(max_length=ROWS_MAX)]
+    cells: dict[str, str] = {}  # noqa: RUF012  # msgspec copies it
+    replace: Replacement | None = None
+
+
+class ChangePreview(msgspec.Struct):
+    """What would change. With any bad row, nothing can be applied."""
+
+    changes: tuple[RowChange, ...]
+    bad_rows: tuple[BadRow, ...]
+    unchanged: int
+    warnings: tuple[str, ...]
+    fingerprint: str
+
+
+class AppliedChanges(msgspec.Struct):
+    """How many schedules were changed; `action` is the id for an undo, or "" if none was."""
+
+    action: str
+    created: int
+    changed: int
+    unchanged: int
+    warnings: tuple[str, ...]
+
+
+@operation("GET /schedule-export", answer={"file": bytes})
+async def export_schedules(
+    request: Request,
+    search: str = "",
+    paused: bool | None = None,
+    failed: bool = False,
+    separator: Separator = ",",
+) -> JsonObject:
+    """Return the schedules that match as a CSV file in base64, without secrets."""
+    store = schedules_with_app(request)
+    return {
+        "file": await store.export_csv(search, paused=paused, failed=failed, separator=separator)
+    }
+
+
+@operation("POST /schedule-changes/import/preview")
+async def preview_import(request: Request, body: Import) -> ChangePreview:
+    """Return what the import of a CSV file would change, and its bad rows."""
+    return _preview(await _plan(request, body))
+
+
+@operation("POST /schedule-changes/import")
+async def import_schedules(request: Request, body: Import) -> AppliedChanges:
+    """Create and change the schedules in a CSV file, all or none. It ends no pause."""
+    return await _apply(request, body)
+
+
+@operation("POST /schedule-changes/edit/preview")
+async def preview_edit_of_many(request: Request, body: EditOfMany) -> ChangePreview:
+    """Return what an edit of many schedules would change, and for which it would fail."""
+    return _preview(await _plan(request, body))
+
+
+@operation("POST /schedule-changes/edit")
+async def edit_many_schedules(request: Request, body: EditOfMany) -> AppliedChanges:
+    """Change many schedules, all or none. It ends no pause."""
+    return await _apply(request, body)
+
+
+@operation(
+    "GET /schedule-changes/progress", answer={"stage": Stage | None, "done": int, "total": int}
+)
+async def show_progress_of_changes(request: Request, progress: str) -> JsonObject:
+    """Return how far the request with this `progress` is; no `stage` unless this console has it."""
+    stage, done, total = console_of(request).progress.get(progress, (None, 0, 0))
+    return {"stage": stage, "done": done, "total": total}
+
+
+async def _plan(request: Request, body: Import | EditOfMany) -> ChangePlan:
+    store, next_period = schedules_with_app(request), body.next_period
+    with _reporting(request, body, "checking") as progress:
+        if isinstance(body, EditOfMany):
+            replace = (body.replace.old, body.replace.new) if body.replace else None
+            return await store.plan_edit(
+                body.names, body.cells, replace=replace, next_period=next_period, progress=progress
+            )
+        return await store.plan_import(
+            body.file,
+            zone=body.zone,
+            encoding=body.encoding,
+            dates=body.dates,
+            next_period=next_period,
+            progress=progress,
+        )
+
+
+def _preview(plan: ChangePlan) -> ChangePreview:
+    return ChangePreview(
+        plan.changes, plan.bad_rows, plan.unchanged, plan.warnings, plan.fingerprint
+    )
+
+
+async def _apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
+    plan = await _plan(request, body)
+    if plan.changes and body.fingerprint not in ("", plan.fingerprint):
+        raise Refused("the schedules have changed since the preview; look at a new one")
+    with _reporting(request, body, "saving") as progress:
+        result = await schedules_with_app(request).apply_plan(
+            plan, by=console_of(request).user, why=body.why, progress=progress
+        )
+    created, warnings = sum(it.is_new for it in plan.changes), (*plan.warnings, *result.warnings)
+    return AppliedChanges(result.id, created, len(plan.changes) - created, plan.unchanged, warnings)
+
+
+@contextmanager
+def _reporting(request: Request, body: Checked, stage: Stage) -> Iterator[Progress]:
+    reports = console_of(request).progress
+    try:
+        yield lambda done, total: reports.update({body.progress: (stage, done, total)})
+    finally:
+        reports.pop(body.progress, None)

@@ -1,0 +1,10 @@
+"""Schedules as the rows of a spreadsheet: exports, imports, and edits of many.
+
+encodings   tells the encoding of a file that does not name it (no I/O)
+csv_file    finds the table in a CSV file, and writes one in which no text is a formula (no I/O)
+cells       dates, times, days, numbers and truth values as spreadsheets write them (no I/O)
+times       the columns for the due times of a schedule (no I/O)
+rows        a schedule as a row, and what a row makes of a schedule (no I/O)
+export      writes schedules as a file
+changes     what a file or an edit would change, for people to check before it is applied
+"""

@@ -1,0 +1,135 @@
+"""Reads cells as spreadsheets write them in English, German and Chinese. Pure functions.
+
+Each function returns the one spelling that an export has, or raises Misuse. None guesses between
+two meanings.
+"""
+
+import re
+import unicodedata
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import date, time
+from typing import Literal, TypeAlias
+
+from coord.errors import ErrorCode, Misuse
+
+DateOrder: TypeAlias = Literal["", "dmy", "mdy"]
+DAILY = "daily"
+WEEKDAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
+_OTHER_WEEKDAYS = (
+    "sunday monday tuesday wednesday thursday friday saturday",
+    "sonntag montag dienstag mittwoch donnerstag freitag samstag",
+    "so mo di mi do fr sa",
+    "周日 周一 周二 周三 周四 周五 周六",
+    "星期日 星期一 星期二 星期三 星期四 星期五 星期六",
+    " ".join(WEEKDAYS).lower(),
+)
+_WEEKDAY_OF = {
+    word: name
+    for line in _OTHER_WEEKDAYS
+    for word, name in zip(line.split(), WEEKDAYS, strict=True)
+}
+_MONTHS = "jan feb m(?:ar|är|rz) apr ma[yi] jun jul aug sep o[ck]t nov de[cz]".split()  # noqa: SIM905
+_TRUTH = {
+    **dict.fromkeys(("true", "yes", "y", "1", "wahr", "ja", "是"), "true"),
+    **dict.fromkeys(("false", "no", "n", "0", "falsch", "nein", "否"), "false"),
+}
+_YEAR_FIRST = re.compile(r"(\d{4})[-/.年](\d\d?)[-/.月](\d\d?)日?")
+_YEAR_LAST = re.compile(r"(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4}|\d\d)")
+_NAMED_MONTH = re.compile(r"(\d\d?)?[-. ]*([^\W\d]{3,})[-. ]*(?(1)|(\d\d?),? )(\d{4}|\d\d)")
+_MIDNIGHT = re.compile(r"[ t](00?:00(:00)?|12:00(:00)? am)\Z")
+_CLOCK = re.compile(
+    r"(上午|下午)? ?(\d\d?)(?:[:时点](\d\d)分?(?::?(\d\d)秒?)?)? ?(am|pm|上午|下午|uhr)?"
+)
+_GROUPED = r"[-+]?[1-9]\d{0,2}(?:%s\d{3})+"
+
+
+def read_truth(cell: str) -> str:
+    """Return "true" or "false"."""
+    if (found := _TRUTH.get(_plain(cell))) is None:
+        raise _invalid(f"{cell!r:.50} is neither true nor false")
+    return found
+
+
+def date_order(cells: Iterable[str]) -> DateOrder:
+    """Return the order that dates such as 24/12/2027 show; "" if they show none, or both."""
+    found = (_YEAR_LAST.match(_plain(cell)) for cell in cells)
+    pairs = [(int(each[1]), int(each[3])) for each in found if each and each[2] != "."]
+    is_dmy, is_mdy = (any(pair[at] > 12 for pair in pairs) for at in (0, 1))
+    return "" if is_dmy == is_mdy else "dmy" if is_dmy else "mdy"
+
+
+def read_date(cell: str, order: DateOrder) -> str:
+    """Return a date such as "2027-03-01"."""
+    text = _MIDNIGHT.sub("", _plain(cell))
+    year = month = day = 0
+    if found := _YEAR_FIRST.fullmatch(text):
+        year, month, day = map(int, found.groups())
+    elif found := _YEAR_LAST.fullmatch(text):
+        day, month, year = map(int, found.group(1, 3, 4))
+        if found[2] != "." and not order and day != month:
+            raise _invalid(
+                f"{cell!r} does not tell the day from the month; name the order of dates, "
+                "or write it like 2027-03-01"
+            )
+        day, month = (month, day) if found[2] != "." and order == "mdy" else (day, month)
+    elif found := _NAMED_MONTH.fullmatch(text):
+        month = next((at for at, it in enumerate(_MONTHS, 1) if re.match(it, found[2])), 0)
+        day, year = int(found[1] or found[3]), int(found[4])
+    with suppress(ValueError):
+        return date(year + 2000 * (year < 100), month, day).isoformat()
+    raise _invalid(f"{cell!r:.50} is no date; write it like 2027-03-01")
+
+
+def read_time(cell: str) -> str:
+    """Return a time of day such as "09:00", with seconds if it has any."""
+    found = _CLOCK.fullmatch(_plain(cell))
+    if found and (found[3] or found[5]):
+        hour, half = int(found[2]), found[1] or found[5]
+        if half in ("am", "pm", "上午", "下午") and hour <= 12:
+            hour = hour % 12 + 12 * (half in ("pm", "下午"))
+        with suppress(ValueError):
+            return time_text(time(hour, int(found[3] or 0), int(found[4] or 0)))
+    raise _invalid(f"{cell!r:.50} is no time of day; write it like 09:00")
+
+
+def time_text(at: time) -> str:
+    """Return a time of day as `read_time` does."""
+    return at.isoformat("seconds" if at.second else "minutes")
+
+
+def read_days(cell: str) -> str:
+    """Return days of the week such as "Mon-Wed Sat", or DAILY."""
+    text = re.sub(r" ?(?:[-\u2013~至到]|\bto\b|\bbis\b) ?", "-", _plain(cell))
+    if text in (DAILY, "täglich", "每天"):
+        return DAILY
+    spans = [each.split("-") for each in re.findall(r"[^ ,;/、]+", text)]
+    if not spans or any(len(it) > 2 or {*it} - _WEEKDAY_OF.keys() for it in spans):
+        raise _invalid(f"{cell!r:.50} are no days; write {DAILY}, Mon-Fri or Sat Sun")
+    return " ".join("-".join(_WEEKDAY_OF[day] for day in span) for span in spans)
+
+
+def read_number(cell: str, decimal_mark: str) -> str:
+    """Return a number with a decimal point and without groups; any other cell as it is.
+
+    `decimal_mark` is the usual one in the file, and decides what 1.234 and 1,234 are.
+    """
+    text = _plain(cell).replace("\u2212", "-")
+    for group, mark in (",.", ".,", " .", " ,", "'."):
+        whole, has_fraction, fraction = text.partition(mark)
+        if re.fullmatch(_GROUPED % re.escape(group), whole) and (fraction or "0").isdecimal():
+            if has_fraction or whole.count(group) > 1 or group in " '":
+                return whole.replace(group, "") + ("." + fraction if has_fraction else "")
+            if group != decimal_mark:
+                either = f"{whole.replace(group, '')} or {whole.replace(group, decimal_mark)}"
+                raise _invalid(f"{cell!r} can be read in two ways; write {either}")
+    return text.replace(",", ".") if re.fullmatch(r"[-+]?\d*[.,]?\d+(e[-+]?\d+)?", text) else cell
+
+
+def _plain(cell: str) -> str:
+    """Return a cell in lower case, and without full-width forms and special spaces."""
+    return " ".join(unicodedata.normalize("NFKC", cell).lower().split())
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -1,0 +1,277 @@
+"""What a file or an edit of many would change, for people to check before it is applied."""
+
+import hashlib
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Literal
+
+from attrs import Factory, field, frozen
+
+from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
+from coord.workers.app.catalog import Catalog
+from coord.workers.jobs.concurrently import AT_ONCE
+from coord.workers.jobs.encoded import split_encoded
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.secret_patterns import HIDDEN
+from coord.workers.schedules.action_plans import Planned
+from coord.workers.schedules.action_work import Progress
+from coord.workers.schedules.edits import Change, there
+from coord.workers.schedules.message import has_secret
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.sheets.cells import DateOrder, date_order
+from coord.workers.schedules.sheets.csv_file import (
+    Table,
+    cell_text,
+    decimal_mark_of,
+    read_table,
+    text_cell,
+)
+from coord.workers.schedules.sheets.encodings import decoded
+from coord.workers.schedules.sheets.rows import (
+    ARGS,
+    DATE_COLUMNS,
+    Style,
+    cells_of,
+    column_of,
+    in_order,
+    with_cells,
+)
+from coord.workers.timetable.times import find_zone, next_due, zone_name
+
+FILE_BYTES_MAX = 32 * 1024 * 1024
+_LOST = "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
+
+
+@frozen
+class CellChange:
+    """One cell before and after; "" is an empty one."""
+
+    column: str
+    before: str
+    after: str
+
+
+@frozen
+class RowChange:
+    """A schedule that would be created or changed.
+
+    Attributes:
+        row: its row in the spreadsheet, from 1; 0 without a file.
+        name, title: those of the schedule.
+        is_new: whether there is none of this name yet.
+        cells: what differs.
+        next_unix_ms: its next due time afterwards; None if it is paused or has none.
+        warnings: what it would send, or not send, against the likely intention.
+    """
+
+    row: int
+    name: str
+    title: str
+    is_new: bool
+    cells: tuple[CellChange, ...]
+    next_unix_ms: int | None
+    warnings: tuple[str, ...]
+
+
+@frozen
+class BadRow:
+    """A row that prevents the whole change; `row` is as in a `RowChange`."""
+
+    row: int
+    name: str
+    error: str
+
+    def __str__(self) -> str:
+        return f"{_place(self.row, self.name)}: {self.error}"
+
+
+@frozen
+class ChangePlan:
+    """What an import or an edit of many would do; give it to `ScheduleStore.apply_plan`.
+
+    Attributes:
+        what: "import" or "edit".
+        changes: the schedules that it creates or changes.
+        bad_rows: if there are any, it cannot be applied.
+        unchanged: the number of schedules that are as it asks already.
+        warnings: for people, apart from those of the changes.
+        next_period: whether new times leave out a run that they would repeat.
+        planned: the changed schedules, whole.
+    """
+
+    what: Literal["import", "edit"]
+    changes: tuple[RowChange, ...]
+    bad_rows: tuple[BadRow, ...]
+    unchanged: int
+    warnings: tuple[str, ...]
+    next_period: bool
+    planned: tuple[Planned, ...] = field(repr=False)
+
+    @property
+    def fingerprint(self) -> str:
+        """A text that two plans share only if they show the same changes of the same revisions."""
+        shown = [(it.name, it.cells, it.warnings) for it in self.changes]
+        return hashlib.sha256(
+            repr((shown, [it.revision for it in self.planned])).encode()
+        ).hexdigest()
+
+    def check(self) -> None:
+        """Raise Misuse if there is a bad row."""
+        if self.bad_rows:
+            more = f" (and {len(self.bad_rows) - 1} more)" if self.bad_rows[1:] else ""
+            raise _invalid(f"{self.bad_rows[0]}{more}; nothing was changed")
+
+
+@frozen
+class _Request:
+    what: Literal["import", "edit"]
+    changes: dict[str, Change] = Factory(dict)
+    rows: dict[str, int] = Factory(dict)
+    bad_rows: list[BadRow] = Factory(list)
+    warnings: list[str] = Factory(list)
+    is_lossy: bool = False
+
+
+@frozen
+class SheetPlanner:
+    """Plans one import or edit; see the methods of `ScheduleStore` for the contracts."""
+
+    plan_many: Callable[..., Awaitable[Sequence[Planned]]]
+    catalog: Catalog
+    now_unix_ms: int
+    next_period: bool
+    progress: Progress | None
+
+    async def of_file(self, data: bytes, zone: str, encoding: str, dates: DateOrder) -> ChangePlan:
+        """Return the plan for a CSV file."""
+        find_zone(zone := zone_name(zone))
+        if len(data) > FILE_BYTES_MAX:
+            raise _invalid(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
+        text, recognized = decoded(data, encoding)
+        table, request = read_table(text), _Request("import", is_lossy=bool(recognized))
+        if recognized:
+            request.warnings.append(f"the file is not UTF-8, and was read as {recognized}")
+        rows = _rows(table, request)
+        days = (row.get(each, "") for row in rows.values() for each in DATE_COLUMNS)
+        style = Style(zone, dates or date_order(days), decimal_mark_of(table.separator))
+        for name, row in rows.items():
+            request.changes[name] = partial(
+                with_cells, name, row=row, catalog=self.catalog, style=style
+            )
+        return await self._plan(request)
+
+    async def of_edit(
+        self, names: Collection[str], cells: Mapping[str, str], replace: tuple[str, str] | None
+    ) -> ChangePlan:
+        """Return the plan for setting some cells, and replacing a text, in each schedule."""
+        given = {column_of(heading): cell for heading, cell in cells.items()}
+        if "name" in given:
+            raise _invalid("a schedule cannot be renamed; duplicate it instead")
+        if not (replace[0] if replace else given):
+            raise _invalid("give a column with its new value, or a text to replace")
+
+        def change(name: str, old: Schedule | None) -> Schedule:
+            replaced = _replaced(there(old, name), *replace) if replace else {}
+            return with_cells(name, there(old, name), replaced | given, self.catalog, Style())
+
+        return await self._plan(_Request("edit", {name: partial(change, name) for name in names}))
+
+    async def _plan(self, request: _Request) -> ChangePlan:
+        names, changed, shown = [*request.changes], list[Planned](), list[RowChange]()
+        bad_rows, warnings, unchanged = request.bad_rows, request.warnings, 0
+        for first in range(0, len(names), AT_ONCE):
+            some = {name: request.changes[name] for name in names[first : first + AT_ONCE]}
+            for plan in await self.plan_many(some, next_period=self.next_period):
+                row = request.rows.get(plan.name, 0)
+                if plan.error is not None:
+                    bad_rows.append(BadRow(row, plan.name, _cause(plan.error)))
+                elif plan.is_change:
+                    changed.append(plan)
+                    shown.append(self._shown(row, plan, is_lossy=request.is_lossy))
+                else:
+                    unchanged += 1
+                    warnings += (f"{_place(row, plan.name)}: {each}" for each in plan.warnings)
+            if self.progress:
+                self.progress(first + len(some), len(names))
+        return ChangePlan(
+            request.what,
+            tuple(shown),
+            tuple(sorted(bad_rows, key=lambda each: each.row)),
+            unchanged,
+            (*sorted(self.catalog.warnings), *warnings),
+            self.next_period,
+            tuple(changed),
+        )
+
+    def _shown(self, row: int, plan: Planned, *, is_lossy: bool) -> RowChange:
+        old, new = plan.before, plan.after
+        assert new is not None
+        before, after = cells_of(old, self.catalog) if old else {}, cells_of(new, self.catalog)
+        for name, value in new.job.args.items() if old else ():
+            if before.get(ARGS + name) == HIDDEN and old and old.job.args.get(name) != value:
+                before[ARGS + name] = f"another {HIDDEN} value"
+        cells = tuple(
+            CellChange(column, *(cell_text(side.get(column, "")) for side in (before, after)))
+            for column in in_order({*before, *after} - {"name"})
+            if before.get(column) != after.get(column)
+        )
+        is_lost = is_lossy and any("??" in it.after and "??" not in it.before for it in cells)
+        due = None if new.paused else next_due(new.rule, self.now_unix_ms)
+        warnings = (*plan.warnings, _LOST) if is_lost else plan.warnings
+        return RowChange(row, plan.name, new.title, old is None, cells, due, warnings)
+
+
+def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
+    """Return the cells of each name by column, and note the rows that have no place.
+
+    Raises:
+        Misuse: a column is unknown, or is there twice.
+    """
+    is_remark = [each.lower().startswith("x-") for each in table.headings]
+    columns = [
+        column_of(each) if each and not is_remark[at] else ""
+        for at, each in enumerate(table.headings)
+    ]
+    if twice := [each for each in columns if each and columns.count(each) > 1]:
+        raise _invalid(f"the column {twice[0]} is there twice")
+    found = {}
+    for number, cells in table.rows.items():
+        row = {column: cell for column, cell in zip(columns, cells, strict=False) if column}
+        name = cell_text(row.get("name", ""))
+        headings = [*table.headings, *[""] * len(cells)]
+        stray = [
+            cell for cell, heading in zip(cells, headings, strict=False) if cell and not heading
+        ]
+        try:
+            if stray:
+                raise _invalid(f"{stray[0]!r:.50} is in a column without a heading")
+            if not name:
+                raise _invalid("it has no name")
+            if check_name("name", name) in found:
+                raise _invalid(f"row {request.rows[name]} has the same name")
+        except Misuse as error:
+            request.bad_rows.append(BadRow(number, name[:100], _cause(error)))
+        else:
+            found[name], request.rows[name] = row, number
+    return found
+
+
+def _replaced(schedule: Schedule, old: str, new: str) -> dict[str, str]:
+    """Return the cells that change if a text is replaced in what people read."""
+    texts = {"title": schedule.title, "description": schedule.description}
+    for name, value in split_encoded(schedule.job.args)[0].items():
+        if isinstance(value, str) and not has_secret(name, value):
+            texts[ARGS + name] = value
+    return {column: text_cell(it.replace(old, new)) for column, it in texts.items() if old in it}
+
+
+def _cause(error: CoordError) -> str:
+    return str(error).replace(f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: ", "")
+
+
+def _place(row: int, name: str) -> str:
+    return f"row {row} ({name})" if row and name else f"row {row}" if row else name
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

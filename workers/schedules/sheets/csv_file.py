@@ -1,0 +1,125 @@
+"""Finds the table in the text of a CSV file, and writes one. Pure functions.
+
+A spreadsheet runs a cell that begins like a formula, and rewrites one that looks like a number or
+a date. Such a text is written with an apostrophe before it, which reading takes away again.
+"""
+
+import csv
+import io
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Literal, TypeAlias
+
+from attrs import frozen
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.catalog import guess
+
+Separator: TypeAlias = Literal[",", ";"]
+ROWS_MAX = 20_000
+_TITLE_ROWS_MAX = 50
+_FORMULA = r"[=+\-@\uff1d\uff0b\uff0d\uff20]"  # with the full-width forms
+_NO_TEXT = re.compile(
+    rf"\s*{_FORMULA}|#[A-Z/0]+[!?]?\Z|[\d\s.,:/%$€£¥Ee+-]*\Z|(?i:true|false|wahr|falsch)\Z"
+)
+# A program that expects another separator splits the cell at these places.
+_AFTER_SEPARATOR = re.compile(rf"(?<=[,;\t\r\n])(?=['\"]*{_FORMULA})")
+_MARK_AFTER_SEPARATOR = re.compile(rf"(?<=[,;\t\r\n])'(?=['\"]*{_FORMULA})")
+
+
+@frozen
+class Table:
+    """The headings of a file, its rows by their numbers in a spreadsheet, and its separator."""
+
+    headings: Sequence[str]
+    rows: Mapping[int, Sequence[str]]
+    separator: str
+
+
+def read_table(text: str) -> Table:
+    """Return the table that begins at the first row with the heading "name", without empty rows.
+
+    Raises:
+        Misuse: there is no such row, a quotation mark is not closed, or the table is too long.
+    """
+    found = [each for separator in ",;\t|" if (each := _header(text, separator))]
+    if not found:
+        raise _invalid("no row has the heading 'name'; an export shows the columns")
+    first, _, separator, headings = min(found)
+    rows, number = dict[int, list[str]](), 0
+    try:
+        for number, row in enumerate(_rows(text, separator), 1):
+            if number > first and any(row) and row != headings:
+                rows[number] = row
+            if len(rows) > ROWS_MAX:
+                raise _invalid(f"the file has more than {ROWS_MAX:,} rows; split it")
+    except csv.Error as error:
+        raise _invalid(f"row {number + 1}: its quotation marks do not match ({error})") from None
+    return Table(headings, rows, separator)
+
+
+def write_table(
+    headings: Sequence[str], rows: Iterable[Mapping[str, str]], separator: str
+) -> bytes:
+    """Return a file in UTF-8, with the byte-order mark by which spreadsheets recognize that."""
+    out = io.StringIO()
+    writer = csv.writer(out, delimiter=separator)
+    writer.writerow(map(text_cell, headings))
+    writer.writerows([row.get(each, "") for each in headings] for row in rows)
+    return out.getvalue().encode("utf-8-sig")
+
+
+def decimal_mark_of(separator: str) -> str:
+    """Return the usual one in numbers: a semicolon separates cells where the comma is taken."""
+    return "," if separator == ";" else "."
+
+
+def text_cell(text: str) -> str:
+    """Return the cell for a text, which a spreadsheet neither runs nor rewrites."""
+    return ("'" if _needs_mark(text) else "") + guarded(text)
+
+
+def guarded(text: str) -> str:
+    """Return a text of which no part after a separator is a formula."""
+    return _AFTER_SEPARATOR.sub("'", text)
+
+
+def is_marked(cell: str) -> bool:
+    """Tell whether a cell begins with the apostrophe that makes it a text."""
+    return cell[:1] == "'" and _needs_mark(_MARK_AFTER_SEPARATOR.sub("", cell))
+
+
+def cell_text(cell: str) -> str:
+    """Undo `text_cell` and `guarded`."""
+    return _MARK_AFTER_SEPARATOR.sub("", cell[1:] if is_marked(cell) else cell)
+
+
+def _needs_mark(text: str) -> bool:
+    bare = text.lstrip("'")
+    return bool(_NO_TEXT.match(bare)) or guess(bare) != bare
+
+
+def _rows(text: str, separator: str) -> Iterable[list[str]]:
+    # Padding after a closing quotation mark is harmless, but `strict` would refuse it.
+    quoted = rf'(?<![^{separator}\n]) *+"(?:[^"]|"")*+"(?: +(?=[{separator}\n]|\Z))?'
+    unpadded = re.sub(quoted, lambda found: found[0].rstrip(" "), text)
+    reader = csv.reader(
+        io.StringIO(unpadded), delimiter=separator, skipinitialspace=True, strict=True
+    )
+    return ([cell.strip() for cell in row] for row in reader)
+
+
+def _header(text: str, separator: str) -> tuple[int, int, str, list[str]] | None:
+    """Return the number of the first row with the heading "name", ranked by its width."""
+    start = "\n".join(text.split("\n", _TITLE_ROWS_MAX)[:_TITLE_ROWS_MAX])
+    with suppress(csv.Error):  # then it has another separator
+        for number, row in enumerate(islice(_rows(start, separator), _TITLE_ROWS_MAX), 1):
+            if "name" in map(str.lower, row):
+                return number, -len(row), separator, row
+    return None
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -1,0 +1,69 @@
+"""Decodes a CSV file. Pure functions.
+
+Plain "CSV" from a spreadsheet is in the code page of its machine, and does not say which. Those
+for Western Europe and for China are recognized if the text makes sense in exactly one of them.
+"""
+
+import codecs
+import re
+from contextlib import suppress
+
+from coord.errors import ErrorCode, Misuse
+from coord.process.text_files import decode_text, marked_encoding, with_plain_ends
+
+WESTERN, CHINESE = "windows-1252", "gb18030"
+_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+_UTF_8 = re.compile(
+    rb"(?<![\x80-\xff])(?:\xc3[\x80-\xbf]|\xe2[\x80-\x82][\x80-\xbf])(?![\x80-\xff])"
+)
+# What other code pages look like as the Western one: rare signs, or long runs without ASCII.
+_NOT_WESTERN = re.compile(r"[ƒ†‡ˆ‰ŠšŸ˜Žž¤¦¨¬¯¸ÐðÞþ\x00]|[^\x00-\x7f]{5}|[À-ÿ]{4}|[¹³¼½¾][a-z]")
+_CHINESE_WORD = re.compile(r"[\u4e00-\u9fff]{2}|(?<![A-Za-z])[\u4e00-\u9fff](?![A-Za-z])")
+_RARE_SHARE_MAX = 0.1  # of characters outside GB 2312, which has all common ones
+
+
+def decoded(data: bytes, encoding: str = "") -> tuple[str, str]:
+    """Return the text of a file, and its encoding if that had to be recognized.
+
+    Raises:
+        Misuse: it is no text, or not in the given encoding, or its encoding is not clear.
+    """
+    if data.startswith(_WORKBOOKS):
+        raise _invalid("the file is a workbook, such as .xlsx; save it as CSV UTF-8")
+    if encoding:
+        return with_plain_ends(_as_named(data, encoding).removeprefix("\ufeff")), ""
+    try:
+        return decode_text(data, "the file"), ""
+    except Misuse as error:
+        texts = {} if marked_encoding(data) or _UTF_8.search(data) else _readings(data)
+        if len(texts) != 1:
+            raise _invalid(f"{error}, or name its encoding") from None
+    ((name, text),) = texts.items()
+    return with_plain_ends(text), name
+
+
+def _as_named(data: bytes, encoding: str) -> str:
+    try:
+        return data.decode(codecs.lookup(encoding).name)
+    except LookupError:
+        raise _invalid(f"encoding {encoding!r:.50}: unknown; try {WESTERN} or {CHINESE}") from None
+    except ValueError as error:
+        raise _invalid(f"the file is not in {encoding:.50}: {error}") from None
+
+
+def _readings(data: bytes) -> dict[str, str]:
+    found = {}
+    with suppress(UnicodeDecodeError):
+        if not _NOT_WESTERN.search(text := data.decode(WESTERN)):
+            found[WESTERN] = text
+    with suppress(UnicodeDecodeError):
+        text = data.decode(CHINESE)
+        wide = re.sub(r"[\x00-\x7f]+", "", text)
+        rare = len(wide) - len(wide.encode("gb2312", "ignore")) // 2
+        if _CHINESE_WORD.search(text) and rare <= _RARE_SHARE_MAX * len(wide):
+            found[CHINESE] = text
+    return found
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

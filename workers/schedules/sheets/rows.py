@@ -1,0 +1,286 @@
+"""A schedule as a row of cells, and what a row makes of a schedule. Pure functions.
+
+A cell that is as an export has it changes nothing. So whatever a cell cannot hold survives, such as
+a secret or a pipeline. A column that a row lacks changes nothing either, while an empty cell stands
+for the default.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from datetime import time
+from difflib import get_close_matches
+from typing import Any, get_origin
+
+import msgspec
+from attrs import frozen
+
+from coord.aliases import alias_of, unit_of
+from coord.durations import exact_text
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.catalog import Catalog, guess
+from coord.workers.app.json_form import as_json
+from coord.workers.app.shapes import ANY, shape_of
+from coord.workers.jobs.encoded import SEAL, split_encoded
+from coord.workers.jobs.secret_patterns import HIDDEN
+from coord.workers.reconcile.merge import ABSENT, same
+from coord.workers.schedules.job_settings import readable_args
+from coord.workers.schedules.message import has_secret
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.settings import (
+    SETTING_TYPES,
+    checked_settings,
+    settings_of,
+    stated_settings,
+    with_settings,
+)
+from coord.workers.schedules.sheets.cells import (
+    DateOrder,
+    read_date,
+    read_days,
+    read_number,
+    read_time,
+    read_truth,
+)
+from coord.workers.schedules.sheets.csv_file import cell_text, guarded, is_marked, text_cell
+from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells, when_settings
+
+ARGS = "args."
+DATE_COLUMNS = ("date", "first_day", "last_day")
+FIRST_COLUMNS = ("name", "title", "job", "date", "days", "time", "zone", "paused")
+_NO_CELLS = ("args", "pipeline", "days_off", "gaps")
+_SETTINGS = {alias_of(each) or each: each for each in SETTING_TYPES if each not in _NO_CELLS}
+_COLUMNS = (*FIRST_COLUMNS, *(each for each in _SETTINGS if each not in FIRST_COLUMNS))
+_FAILED_FORMULA = re.compile(r"#(NAME\?|(VALUE|WERT|REF|BEZUG|NUM|ZAHL|DIV/0)!|N/A|NV)|Err:\d{3}")
+_ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d\d")
+
+
+@frozen
+class Style:
+    """How the cells of a file are meant.
+
+    Attributes:
+        zone: for new schedules that name none.
+        dates: the order in dates such as 01/02/2027.
+        decimal_mark: the usual one in its numbers.
+    """
+
+    zone: str = "UTC"
+    dates: DateOrder = ""
+    decimal_mark: str = "."
+
+
+def column_of(heading: str) -> str:
+    """Return the column for a heading, in which case, spaces and hyphens do not matter.
+
+    Raises:
+        Misuse: there is none.
+    """
+    text = cell_text(heading.strip())
+    if text.lower().startswith(ARGS) and (argument := text[len(ARGS) :].strip()):
+        return ARGS + argument
+    if (column := re.sub(r"[\s-]+", "_", text.lower())) in _COLUMNS:
+        return column
+    like = "".join(f"{each}, or " for each in get_close_matches(column, _COLUMNS, 1, 0.75))
+    raise _invalid(
+        f"unknown column {text!r:.100}; write {like}{ARGS}{column:.100} for an argument of the "
+        f"job, or x-{column:.100} for remarks"
+    )
+
+
+def in_order(columns: set[str]) -> list[str]:
+    """Return columns as an export has them: the usual ones, the arguments, and then the others."""
+    ranked = (*FIRST_COLUMNS, *sorted(it for it in columns if it.startswith(ARGS)), *_COLUMNS)
+    return [each for each in dict.fromkeys(ranked) if each in columns]
+
+
+def cells_of(schedule: Schedule, catalog: Catalog, decimal_mark: str = ".") -> dict[str, str]:
+    """Return the cells of a schedule that are not empty."""
+    cells = {"name": text_cell(schedule.name), "zone": schedule.rule.zone}
+    for column, cell in when_cells(schedule.rule).items():
+        cells[column] = text_cell(cell) if column == "cron" else cell
+    for name, value in stated_settings(schedule, catalog).items():
+        column = alias_of(name) or name
+        if column in _SETTINGS and column not in (*WHEN_COLUMNS, "zone"):
+            if unit_of(name) == "ms" and value is not None:
+                cells[column] = exact_text(value)
+            elif column in DATE_COLUMNS:
+                cells[column] = str(value)
+            else:
+                cells[column] = _cell(name, as_json(value), decimal_mark)
+    plain, encoded = split_encoded(schedule.job.args)
+    cells |= {ARGS + name: _cell(name, as_json(it), decimal_mark) for name, it in plain.items()}
+    return cells | {ARGS + name: HIDDEN for name in encoded if name != SEAL}
+
+
+def with_cells(
+    name: str, old: Schedule | None, row: Mapping[str, str], catalog: Catalog, style: Style
+) -> Schedule:
+    """Return the schedule that a row asks for; its cells are by column.
+
+    Raises:
+        Misuse: a cell is invalid, or they do not fit together; the message names the column.
+    """
+    stored = cells_of(old, catalog, style.decimal_mark) if old else {}
+    stored = {column: _comparable(cell) for column, cell in stored.items()}
+    given = {}
+    for column, cell in row.items():
+        with _in_column(column):
+            is_same = _comparable(cell) == stored.get(column, "")
+            given[column] = stored.get(column, "") if is_same else _tidied(column, cell, style)
+    changed = {
+        it: cell for it, cell in given.items() if cell != stored.get(it, "") and it != "name"
+    }
+    if old and not changed:
+        return old
+    settings = _settings(changed, style)
+    if old is None or changed.keys() & WHEN_COLUMNS or ("zone" in changed and "date" in stored):
+        when = when_settings(stored, given)
+        settings |= checked_settings({each: cell_text(cell) for each, cell in when.items()})
+    if old is None:
+        settings.setdefault("zone", style.zone)
+    function = settings.get("job", old.job.name if old else "")
+    if not function and not (old and old.pipeline):
+        raise _invalid("a new schedule needs the name of a function in the column job")
+    if any(each.startswith(ARGS) for each in changed):
+        settings["args"] = _arguments(function, old, changed, catalog, style)
+    new = with_settings(name, old, settings, catalog)
+    return _with_defaults(new, [each for each in changed if not changed[each]], catalog)
+
+
+def _cell(name: str, value: object, decimal_mark: str) -> str:
+    if has_secret(name, value):
+        return HIDDEN
+    if isinstance(value, str):
+        return text_cell(value)
+    text = msgspec.json.format(msgspec.json.encode(value), indent=0).decode()
+    if isinstance(value, float):
+        return text.replace(".", decimal_mark)
+    return text_cell(text) if isinstance(value, int) and abs(value) >= 10**11 else guarded(text)
+
+
+def _comparable(cell: str) -> str:
+    return cell.replace("\r\n", "\n").replace("\r", "\n").strip()
+
+
+def _tidied(column: str, cell: str, style: Style) -> str:
+    """Return a cell as an export would have it, where its column alone tells how."""
+    if not (cell := _comparable(cell)):
+        return cell
+    if _FAILED_FORMULA.fullmatch(cell):
+        raise _invalid(f"{cell} is a failed formula; type ' before a text that begins with = + -")
+    if HIDDEN in cell:
+        raise _invalid(f"{HIDDEN} stands for a value that this schedule does not have; enter it")
+    if column in DATE_COLUMNS:
+        return read_date(cell_text(cell), style.dates)
+    if column in ("time", "days"):
+        return (read_time if column == "time" else read_days)(cell_text(cell))
+    if SETTING_TYPES.get(column) is bool:
+        return read_truth(cell_text(cell))
+    return cell
+
+
+def _settings(changed: Mapping[str, str], style: Style) -> dict[str, Any]:
+    """Return the checked settings in cells, apart from arguments and due times."""
+    settings: dict[str, Any] = {}
+    for column, cell in changed.items():
+        if cell and column in _SETTINGS and column not in WHEN_COLUMNS:
+            kind, text = SETTING_TYPES[_SETTINGS[column]], cell_text(cell)
+            with _in_column(column):
+                value = text if kind is str else guess(read_number(text, style.decimal_mark))
+                if get_origin(kind) is tuple and not isinstance(value, list):
+                    value = [each.strip() for each in re.split("[,;]", text)]
+                    if column == "exclude":
+                        value = [read_date(each, style.dates) for each in value]
+                settings |= checked_settings({column: value})
+    return settings
+
+
+def _with_defaults(schedule: Schedule, emptied: list[str], catalog: Catalog) -> Schedule:
+    kept = (*WHEN_COLUMNS, "job", "zone")
+    if not (names := [_SETTINGS[it] for it in emptied if it in _SETTINGS and it not in kept]):
+        return schedule
+    own = settings_of(schedule)
+    work = {each: own[each] for each in ("job", "args", "pipeline") if each in own}
+    defaults = settings_of(with_settings(schedule.name, None, work | {"every_ms": 1}, catalog))
+    reset = {each: defaults[each] for each in names if each in own}
+    return with_settings(schedule.name, schedule, reset, catalog)
+
+
+def _arguments(
+    function: str, old: Schedule | None, changed: Mapping[str, str], catalog: Catalog, style: Style
+) -> dict[str, object]:
+    args = dict(old.job.args) if old else {}
+    readable, _ = readable_args(old.job.name if old else function, args, catalog)
+    signature = catalog.signature(function)
+    shapes = {it.name: shape_of(it.annotation) for it in signature.parameters} if signature else {}
+    for column, cell in changed.items():
+        if (name := column.removeprefix(ARGS)) == column:
+            continue
+        name = next(
+            (it for it in (name, *shapes) if it in shapes and it.lower() == name.lower()), name
+        )
+        if not cell:
+            args.pop(name, None)
+            continue
+        before = readable.get(name, ABSENT)
+        kinds = _kinds(shapes.get(name)) or _kinds_like(before, cell)
+        with _in_column(column):
+            value = _argument(function, name, cell, kinds, catalog, style)
+        if not same(value, as_json(before) if before is not ABSENT else before):
+            args[name] = value  # otherwise an encrypted one would change with each import
+    return args
+
+
+def _argument(
+    function: str, name: str, cell: str, kinds: set[str], catalog: Catalog, style: Style
+) -> object:
+    text = cell_text(cell)
+    if cell == "null" and "NoneType" in kinds:
+        return None
+    if _ROUNDED.fullmatch(cell) and "float" not in kinds:
+        raise _invalid(f"the spreadsheet has rounded {cell}; type ' before a long number")
+    if "str" in kinds:
+        return text
+    if kinds & {"int", "float", "Decimal"}:
+        text = read_number(text, style.decimal_mark)
+        if text.lower().lstrip("+-") in ("nan", "inf", "infinity"):
+            raise _invalid(f"{text} is no number")
+    elif "bool" in kinds:
+        text = read_truth(text)
+    elif "date" in kinds:
+        text = read_date(text, style.dates)
+    elif "time" in kinds:
+        text = time.fromisoformat(read_time(text)).isoformat()
+    return catalog.read(function, {name: text})[name]
+
+
+def _kinds(shape: object) -> set[str]:
+    """Return the names of the types that a parameter takes; none if it takes any."""
+    match shape:
+        case ["union", *members]:
+            return {kind for each in members for kind in _kinds(each)}
+        case ["literal", *values]:
+            return {type(each).__name__ for each in values}
+        case [str(kind), *_] | str(kind) if shape != ANY:
+            return {kind}
+    return set()
+
+
+def _kinds_like(before: object, cell: str) -> set[str]:
+    """For a parameter without a type, go by the mark of a text, or by the stored value."""
+    if is_marked(cell):
+        return {"str"}
+    return set() if before is ABSENT or before is None else {type(before).__name__}
+
+
+@contextmanager
+def _in_column(column: str) -> Iterator[None]:
+    try:
+        yield
+    except Misuse as error:
+        raise _invalid(f"column {column}: {str(error).partition(' - at `$')[0]}") from None
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

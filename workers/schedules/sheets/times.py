@@ -1,0 +1,70 @@
+"""The columns that say when a schedule is due. Pure functions.
+
+Most rows have a `time` with `days` or a `date`. Any other rule has `cron`, `every` or `at`.
+"""
+
+import re
+from collections.abc import Mapping
+from datetime import time
+
+from coord.durations import exact_text
+from coord.errors import ErrorCode, Misuse
+from coord.workers.jobs.run_info import local_time
+from coord.workers.schedules.schedule import Cron, Every, Once, Rule
+from coord.workers.schedules.sheets.cells import DAILY, WEEKDAYS, read_days, time_text
+from coord.workers.timetable.times import iso, parse_time
+
+KINDS = ("date", "days", "cron", "every", "at")  # a row has one of these
+WHEN_COLUMNS = ("date", "days", "time", "cron", "every", "at")
+_DAY = f"(?:[0-6]|{'|'.join(WEEKDAYS)})"
+_SPAN = f"{_DAY}(?:-{_DAY})?"
+_WEEKLY = re.compile(rf"(\d\d?) (\d\d?) \* \* (\*|{_SPAN}(?:,{_SPAN})*)", re.IGNORECASE)
+
+
+def when_cells(rule: Rule) -> dict[str, str]:
+    """Return the cells for a rule, without its zone and calendar."""
+    match rule:
+        case Every():
+            return {"every": exact_text(rule.interval_ms)}
+        case Once():
+            at = local_time(rule.at_unix_ms, rule.zone)
+            day, clock = at.date().isoformat(), time_text(at.time())
+            if parse_time(f"{day}T{clock}", rule.zone) == rule.at_unix_ms:
+                return {"date": day, "time": clock}
+            return {"at": iso(rule.at_unix_ms, rule.zone)}  # a fraction, or the repeated hour
+        case Cron():
+            if not (found := _WEEKLY.fullmatch(rule.line)):
+                return {"cron": rule.line}
+            named = re.sub(r"\d", lambda digit: WEEKDAYS[int(digit[0])], found[3])
+            days = DAILY if named == "*" else read_days(named)
+            return {"days": days, "time": time_text(time(int(found[2]), int(found[1])))}
+
+
+def when_settings(stored: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
+    """Return the setting for the cells of a row; stored ones stand in for columns that it lacks.
+
+    Raises:
+        Misuse: they do not make one rule.
+    """
+    cells = {each: given[each] for each in WHEN_COLUMNS if given.get(each)}
+    if not cells.keys() & KINDS:
+        cells |= {each: stored[each] for each in KINDS if each in stored and each not in given}
+    kinds = [each for each in KINDS if each in cells]
+    if len(kinds) != 1:
+        has = " and ".join(kinds) or "no days"
+        raise _invalid(f"it has {has}; give either a date, or days such as {DAILY} or Mon-Fri")
+    if kinds[0] not in ("date", "days"):
+        if "time" in cells:
+            raise _invalid(f"it is due by {kinds[0]}, so a time needs days or a date instead")
+        return cells
+    if not (clock := given.get("time", stored.get("time"))):
+        raise _invalid("it needs a time, such as 09:00")
+    if "date" in cells:
+        return {"at": f"{cells['date']}T{clock}"}
+    numbers = (str(int(each)) for each in reversed(clock.split(":")))
+    days = "*" if cells["days"] == DAILY else cells["days"].upper().replace(" ", ",")
+    return {"cron": " ".join((*numbers, "* *", days))}
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)
