@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 AUTHORITY_DAYS = 3650
 DAYS = 365
 _DAYS_MAX = 36_500
-_LOOPBACK = ("localhost", "127.0.0.1", "::1")
+LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
 def _days(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -274,7 +274,7 @@ def _plain(hosts: Iterable[str]) -> list[str]:
             faults.append(str(error))
     if faults:
         raise _misuse("; ".join(faults))
-    return [*plain, *_LOOPBACK]
+    return [*plain, *LOOPBACK]
 
 
 def _file_of(name: str, folder: "CertificateFolder") -> Path:

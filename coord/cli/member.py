@@ -5,6 +5,7 @@ import click
 import coord
 from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
+from coord.cli.members import invite, join, restore, service
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.clusters import reported_members
 from coord.errors import Unavailable
@@ -19,17 +20,24 @@ def member() -> None:
     """List and change the members of a running cluster.
 
     \b
-    A fourth member: start it, and it does the rest
-        coord serve --name n4 --join tcp://127.0.0.1:7412 ...
-    A machine whose disk was lost
-        coord member replace n2        # then start n2 with an empty folder
-    A member that goes for good
-        coord member remove n3
+    These change the machine they run on, with its service of systemd:
+        invite, join   a new machine, also in the place of a lost one
+        rejoin         a member whose data are lost
+        restore        a backup
+        restart        after an upgrade
+        leave          a member that goes for good
 
     \b
     Example:
         coord member list
     """
+
+
+for _command in (
+    *(invite.invite, join.join, restore.restore),
+    *(service.start, service.restart, service.rejoin, service.leave),
+):
+    member.add_command(_command)
 
 
 @member.command(name="list")
@@ -90,9 +98,9 @@ def add(client: coord.Client, form: Format, name: str, address: str, learner: bo
     if form is Format.SIMPLE:
         found = _find(reply, name)
         click.echo(f"{name} is expected at {found.peer}; start it:")
-        join = ",".join(each.client for each in reply.members if each.client)
+        peers = ",".join(each.peer for each in reply.members if each.node)
         click.echo(
-            f"coord serve --name {name} --join {join} --listen-peer {found.peer}"
+            f"coord serve --name {name} --join {peers} --listen-peer {found.peer}"
             " --listen-client ADDRESS --data-dir FOLDER"
         )
     else:

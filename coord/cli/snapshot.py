@@ -34,6 +34,7 @@ from coord.cli.snapshot_file import (
 )
 from coord.cli.snapshot_folder import (
     check_alone,
+    log_ins_to_keep,
     print_offline,
     read_folder,
     what_is_lost,
@@ -170,6 +171,13 @@ def status(file: Path, form: Format) -> None:
     help="Set the password of root to the one in this file, if it is lost.",
 )
 @click.option(
+    "--keep-log-ins",
+    metavar="FOLDER",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    help="If FILE requires no log-ins and this data folder of a stopped member does, add the "
+    "folder's users and roles, and require log-ins.",
+)
+@click.option(
     "--hold",
     is_flag=True,
     help="Let no worker start a job or be the steward until `coord backup release`.",
@@ -186,6 +194,7 @@ def restore(
     salvage: bool,
     hold: bool,
     new_root_password_file: str | None,
+    keep_log_ins: Path | None,
     until: str | None,
     revision: int | None,
     cluster: int | None,
@@ -259,11 +268,12 @@ def restore(
         lineage = offline.lineage if offline.token in ("", cluster_token) else 0
     # Files of version 0.1.0 do not contain the cluster id; it is derived from names and token.
     lineage = lineage or config.cluster
-    values = {}
+    values = log_ins_to_keep(keep_log_ins, pieces()) if keep_log_ins else {}
+    added = list(values)
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
     holds, sessions = _holds(pieces()) if hold else ({}, ())
-    chunks = restarted(pieces(), bump_revision or REVISION_BUMP, values, holds, sessions)
+    chunks = restarted(pieces(), bump_revision or REVISION_BUMP, values, [*added, *holds], sessions)
     now_ms = unix_ms()
     lowest = 0 if bump_revision else start_revision(revision, now_ms)
     try:

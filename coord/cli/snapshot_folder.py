@@ -1,14 +1,20 @@
 """Reads and describes the data folder of a stopped member for `coord snapshot`."""
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from coord.auth.places import STAMP
+from coord.auth.records import stamps
 from coord.cli.output import Format, print_json, print_table
 from coord.errors import Corruption, ErrorCode, Misuse
+from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
+from coord.store.blocks import KeyRows
+from coord.store.blockstream import BlockReader
 
 if TYPE_CHECKING:
     from coord.node.data_folder.offline import OfflineMember
@@ -29,6 +35,36 @@ def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
     except (Corruption, DamagedPart) as error:
         helps = "" if salvage else "; `coord snapshot restore --salvage` takes what is readable"
         raise Corruption(f"{folder}: {error}{helps}") from error
+
+
+def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]:
+    """Return the keys of a folder's users and roles, if only the folder requires log-ins.
+
+    Args:
+        folder: of a stopped member; it may be damaged.
+        pieces: of the snapshot that takes its place.
+
+    Raises:
+        CoordError: as in `read_folder`.
+    """
+    from coord.node.clients.guard import kept_in  # see read_folder
+
+    reader = BlockReader()
+    blocks = (block for piece in pieces for block in reader.feed(piece))
+    if _requires_log_ins(kv for block in blocks if type(block) is KeyRows for kv in block.rows):
+        return {}
+    try:
+        kept = kept_in(read_folder(folder).store)
+    except Corruption:
+        kept = kept_in(read_folder(folder, salvage=True).store)
+    if not _requires_log_ins(kept):
+        return {}
+    click.echo(f"note: the backup requires no log-ins, so the users of {folder} stay", err=True)
+    return {kv.key: kv.value for kv in kept}
+
+
+def _requires_log_ins(kvs: Iterable[KeyValue]) -> bool:
+    return any(kv.key == STAMP and stamps.decode(kv.value).enabled for kv in kvs)
 
 
 def check_alone(found: "OfflineMember", folder: Path) -> None:

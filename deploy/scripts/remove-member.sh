@@ -1,6 +1,4 @@
 #!/bin/sh
 # Let a member go for good. Run it on its machine.
 set -eu
-coord member remove "$NAME"
-systemctl disable --now "coord@$NAME"
-rm -r "/var/lib/coord/$NAME" "/etc/coord/$NAME.toml"
+coord member leave --config "/etc/coord/$NAME.toml"

@@ -2,5 +2,4 @@
 # Update one member. Run it on one machine after the other.
 set -eu
 /opt/coord/bin/pip install --upgrade "$PACKAGE"
-systemctl restart "coord@$NAME"
-coord health --endpoints "$CLIENT" --timeout 60
+coord member restart --config "/etc/coord/$NAME.toml"

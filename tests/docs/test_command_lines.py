@@ -24,6 +24,7 @@ pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
     r"^docs/operations/backup.md": "its times are examples; tests/coord/backup runs the commands",
     r"^docs/operations/(cluster|recovery)": "tests/integration/test_operations.py runs its scripts",
+    r": member (invite|join|start|restart|rejoin|restore|leave)": "tests/integration has machines",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
     r": (serve|up|dev|console|gateway|worker start)\b": "it runs until it is stopped",

@@ -26,10 +26,8 @@ OPTIONS = {
 }
 
 
-def test_the_pages_show_every_script_as_it_is_and_no_other() -> None:
-    shown = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
-    scripts = {file.name: file.read_text() for file in FILES.glob("scripts/*.sh")}
-    assert sorted(shown) == sorted(text.partition("set -eu\n")[2] for text in scripts.values())
+def test_the_pages_name_every_script() -> None:
+    scripts = [file.name for file in FILES.glob("scripts/*.sh")]
     assert [name for name in scripts if f"[{name}](../../deploy/scripts/{name})" not in PAGE] == []
 
 
@@ -39,14 +37,9 @@ def test_the_shell_understands_every_script(script: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_files_written_by_scripts_hold_options_of_serve() -> None:
-    keys = {
-        f"--{key}"
-        for file in FILES.glob("scripts/*.sh")
-        for key in re.findall(r"^([a-z-]+) = ", file.read_text(), re.MULTILINE)
-    }
-    assert keys
-    assert keys - OPTIONS == set()
+def test_no_script_writes_the_operators_settings() -> None:
+    scripts = FILES.glob("scripts/*.sh")
+    assert [file.name for file in scripts if re.search(r">\s*\S*/etc/", file.read_text())] == []
 
 
 def test_the_unit_names_options_there_are_and_leaves_who_was_removed_alone() -> None:

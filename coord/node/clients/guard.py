@@ -71,7 +71,7 @@ class Guard:
         if stamped == self._stamped:
             return False
         self._stamped = stamped
-        self.policy = Policy(_kept_in(store))
+        self.policy = Policy(kept_in(store))
         self.edition += 1
         for route, identity in list(self._sessions.items()):
             if not self.policy.knows(identity):
@@ -225,7 +225,7 @@ def _no_keys(_lease: int) -> Collection[bytes]:
     return ()
 
 
-def _kept_in(store: Store) -> list[KeyValue]:
+def kept_in(store: Store) -> list[KeyValue]:
     """Read every key of users, roles and passwords."""
     found: list[KeyValue] = []
     low = STAMP

@@ -1,0 +1,198 @@
+"""Invitations, with which a new machine gets its certificates and settings from the cluster.
+
+What it gets, the parcel, waits in the store under a lease, encrypted with a key that only the
+invitation has. The invitation also has a token for a user that may touch nothing but that parcel.
+So the cluster enforces the expiry, and no port is opened. Whoever poses as a member learns nothing
+and can forge no parcel, which is why the new machine need not know the authority beforehand.
+"""
+
+import base64
+import hashlib
+import os
+import secrets
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from coord.certificates.issuer import Pair
+from coord.client.auth import permission
+from coord.client.blocking import Client, connect
+from coord.client.credentials import Access
+from coord.errors import ErrorCode, Misuse, Refused
+
+PREFIX = "coord-invitation-"
+"""Begins an invitation, and the names of its key, user and role."""
+
+_KEY_BYTES = 32
+_NONCE = bytes(12)  # each key encrypts one message
+_CHECK_BYTES = 4
+_SPENT = "the invitation has expired or was used; make another with `coord member invite`"
+
+
+class Parcel(msgspec.Struct, frozen=True, kw_only=True):
+    """What a new machine gets.
+
+    Attributes:
+        name: of its member.
+        peer: its address for other members.
+        join: the peer addresses of the others.
+        others: their client addresses.
+        settings: those of the inviting member, with the new machine's addresses. Paths are from
+            the root of the machine.
+        files: the certificates and keys that the settings name, by path.
+        authority: the certificate and key of a prepared server's, which makes the new machine one.
+        passwords: of a prepared server's users.
+        brings_data: whether the member has moved there with its data folder.
+    """
+
+    name: str
+    peer: str
+    join: tuple[str, ...]
+    others: tuple[str, ...]
+    settings: dict[str, Any]
+    files: dict[str, bytes] = {}
+    authority: tuple[bytes, bytes] | None = None
+    passwords: dict[str, str] = {}
+    brings_data: bool = False
+
+    def __repr__(self) -> str:
+        return f"Parcel({self.name})"  # without its secrets
+
+
+class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """What the operator takes to the new machine.
+
+    Attributes:
+        addresses: client addresses of the members.
+        key: opens the parcel.
+        token: logs in, if the cluster requires that.
+        certificate: a client's certificate and key as PEM, if the members require one.
+    """
+
+    addresses: tuple[str, ...]
+    key: bytes
+    token: str = ""
+    certificate: bytes = b""
+
+    def __repr__(self) -> str:
+        return f"Invitation({self.name})"  # without its secrets
+
+    @property
+    def name(self) -> str:
+        """The name of its key, user and role."""
+        return PREFIX + hashlib.sha256(self.key).hexdigest()[:12]
+
+    @property
+    def text(self) -> str:
+        """It as one word."""
+        packed = msgspec.msgpack.encode(self)
+        return PREFIX + base64.urlsafe_b64encode(packed + _check(packed)).decode().rstrip("=")
+
+
+def parse(text: str) -> Invitation:
+    """Read an invitation, also within its command line or with line breaks.
+
+    Raises:
+        Misuse: it is none, or not whole.
+    """
+    _, found, rest = "".join(text.split()).partition(PREFIX)
+    with suppress(ValueError, msgspec.DecodeError):
+        data = base64.urlsafe_b64decode(f"{rest}==")
+        if _check(packed := data[:-_CHECK_BYTES]) == data[-_CHECK_BYTES:]:
+            return msgspec.msgpack.decode(packed, type=Invitation)
+    why = "was cut off or mistyped" if found else f"begins with {PREFIX}"
+    raise Misuse(f"an invitation of `coord member invite` {why}", ErrorCode.INVALID_OPTION)
+
+
+def deposit(
+    client: Client,
+    parcel: Parcel,
+    ttl_ms: int,
+    log_in: Callable[[str, str], Client],
+    certify: Callable[[str], Pair] | None = None,
+) -> Invitation:
+    """Store a parcel, and return its invitation.
+
+    Args:
+        client: with the role root.
+        parcel: what the new machine gets.
+        ttl_ms: how long the invitation works.
+        log_in: connects as a user with a password.
+        certify: makes a client certificate for a user, if the members require one.
+    """
+    made = Invitation(parcel.others, secrets.token_bytes(_KEY_BYTES))
+    sealed = AESGCM(made.key).encrypt(_NONCE, msgspec.msgpack.encode(parcel), None)
+    client.put(made.name, sealed, lease=client.grant(ttl_ms).lease)
+    if client.auth.status().enabled:
+        password = secrets.token_urlsafe()  # forgotten here, so only the token ever logs in
+        client.auth.add_role(made.name, [permission("readwrite", made.name)])
+        client.auth.add_user(made.name, password, [made.name])
+        with log_in(made.name, password) as guest:
+            made = msgspec.structs.replace(made, token=guest.token(ttl_ms))
+    if certify is not None:
+        # Another name than the user's, whom it would log in beyond the token's time.
+        pair = certify(f"holder of {made.name}")
+        made = msgspec.structs.replace(made, certificate=pair.certificate + pair.key)
+    return made
+
+
+@contextmanager
+def opened(invitation: Invitation, timeout_ms: float) -> Iterator[tuple[Parcel, Client]]:
+    """Yield the parcel, and a client of its cluster. A block without an error spends it.
+
+    Raises:
+        Refused: the invitation has expired or was used.
+        Unavailable: no member answers.
+    """
+    with (
+        _access(invitation) as access,
+        connect(invitation.addresses, timeout_ms=timeout_ms, **access) as client,
+    ):
+        try:
+            found = client.get(invitation.name).kvs
+        except Refused as error:
+            if error.code not in (ErrorCode.LOG_IN_FAILED, ErrorCode.PERMISSION_DENIED):
+                raise
+            raise Refused(_SPENT, error.code) from error
+        if not found:
+            raise Refused(_SPENT, ErrorCode.KEY_NOT_FOUND)
+        try:
+            packed = AESGCM(invitation.key).decrypt(_NONCE, found[0].value, None)
+        except InvalidTag:
+            raise Refused(_SPENT, ErrorCode.KEY_NOT_FOUND) from None
+        yield msgspec.msgpack.decode(packed, type=Parcel), client
+        client.delete(invitation.name)
+
+
+def sweep(client: Client) -> None:
+    """Remove the users and roles of invitations that have expired or were used; needs root."""
+    if not client.auth.status().enabled:
+        return
+    auth = client.auth
+    for found, remove in ((auth.users(), auth.remove_user), (auth.roles(), auth.remove_role)):
+        for name in (each.name for each in found if each.name.startswith(PREFIX)):
+            if not any(kv.lease for kv in client.get(name).kvs):
+                with suppress(Refused):  # another machine has just removed it
+                    remove(name)
+
+
+@contextmanager
+def _access(invitation: Invitation) -> Iterator[Access]:
+    """Yield arguments of `connect` that take nothing from the environment."""
+    with tempfile.TemporaryDirectory() as private:
+        file = Path(private, "guest.pem")
+        file.touch(mode=0o600)
+        file.write_bytes(invitation.certificate)
+        own = os.fspath(file) if invitation.certificate else ""
+        token = invitation.token or None
+        yield Access(user="", password="", token=token, cacert="", cert=own, key=own, verify=False)
+
+
+def _check(packed: bytes) -> bytes:
+    return hashlib.sha256(packed).digest()[:_CHECK_BYTES]

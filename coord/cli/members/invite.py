@@ -1,0 +1,172 @@
+"""`coord member invite`: packs what a new machine needs, and lets the cluster expect it."""
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+import click
+from msgspec.structs import replace
+
+import coord
+from coord.certificates.certificate import is_signed_by
+from coord.certificates.folder import AUTHORITY, CertificateFolder, read_pem
+from coord.certificates.hosts import plain_host
+from coord.certificates.issuer import Pair, issue_client, issue_member
+from coord.cli.arguments import SECONDS
+from coord.cli.cert import DAYS, LOOPBACK
+from coord.cli.members import invitation
+from coord.cli.members.invitation import Parcel
+from coord.cli.members.local_member import LocalMember, file_options, for_another, port_of
+from coord.cli.members.operator import (
+    Operator,
+    as_operator,
+    replace_stopped,
+)
+from coord.cli.members.service import note_members
+from coord.cli.output import Format, print_json, write_out
+from coord.config import MEMBER_NAME, NodeConfig
+from coord.durations import span_text
+from coord.errors import Misuse
+from coord.machine.layout import Machine
+
+_DAY_MS = 86_400_000
+
+
+@click.command(name="invite")
+@click.argument("name")
+@click.argument("address", metavar="HOST[:PORT]")
+@click.option("--replace", "is_lost", is_flag=True, help="NAME is a member whose machine is lost.")
+@click.option(
+    "--move", "has_moved", is_flag=True,
+    help="NAME is a stopped member, whose data folder you have copied to HOST.",
+)  # fmt: skip
+@click.option(
+    "--expires", "ttl_ms", type=SECONDS, default="1h", show_default=True,
+    help="How long the invitation works, such as 10m.",
+)  # fmt: skip
+@click.option(
+    "--certs", metavar="FOLDER", type=click.Path(path_type=Path, file_okay=False, exists=True),
+    help="The folder of `coord cert init`. Default: /etc/coord/tls, else coord-certs.",
+)  # fmt: skip
+@write_out()
+@as_operator
+def invite(
+    operator: Operator,
+    name: str,
+    address: str,
+    is_lost: bool,
+    has_moved: bool,
+    ttl_ms: int,
+    certs: Path | None,
+    form: Format,
+) -> None:
+    """Let the machine HOST become the member NAME, and print the command to run there.
+
+    Run it on a member, as root of the cluster. The new machine gets a certificate of its own and
+    this member's settings, and uses the same ports unless PORT names another for members.
+
+    The invitation works once. Until then, it gives its holder all data, so keep it secret. If it is
+    not used, `coord member remove NAME` makes the cluster forget the name.
+
+    \b
+    Example:
+        coord member invite n2 10.0.0.2
+        coord member invite n2 10.0.0.9 --replace
+    """
+    member, config = operator.member, operator.member.config()
+    if is_lost and has_moved:
+        raise click.UsageError("--replace and --move are mutually exclusive")
+    if not MEMBER_NAME.fullmatch(name) or name.startswith("worker-"):
+        raise click.UsageError(
+            f"name {name!r}: letters, digits and . _ -, without worker- in front"
+        )
+    authority = partial(_authority, member.machine, certs)
+    parcel = _parcel(member, config, name, address, authority)
+    with operator.connect(config) as client:
+        invitation.sweep(client)
+        if is_lost:
+            replace_stopped(client, name, parcel.peer)
+        elif has_moved:
+            client.move_member(name, parcel.peer)
+        else:
+            _expect(client, name, parcel.peer)
+        others = [each for each in client.members().members if each.node and each.name != name]
+        parcel = replace(
+            parcel,
+            join=tuple(each.peer for each in others),
+            others=tuple(each.client for each in others if each.client),
+            brings_data=has_moved,
+        )
+
+        def log_in(user: str, password: str) -> coord.Client:
+            own = {"user": user, "password": password, "token": None}
+            return operator.connect(config, config.advertise_client, **own)
+
+        def certify(holder: str) -> Pair:
+            return issue_client(authority(), holder, _now(), ttl_ms // _DAY_MS + 1)
+
+        needs_certificate = config.client_tls.requires_certificates
+        made = invitation.deposit(
+            client, parcel, ttl_ms, log_in, certify if needs_certificate else None
+        )
+    newcomer = parcel.settings.get("advertise-client", parcel.settings["listen-client"])
+    note_members(member, [config.advertise_client, *parcel.others, newcomer])
+    if form is Format.JSON:
+        print_json({"name": name, "invitation": made.text, "expiresInMs": ttl_ms})
+        return
+    click.echo(f"run this as root on {plain_host(address)}, within {span_text(ttl_ms)}:", err=True)
+    click.echo(f"coord member join {made.text}")
+
+
+def _parcel(
+    member: LocalMember, config: NodeConfig, name: str, address: str, authority: Callable[[], Pair]
+) -> Parcel:
+    """Return what the new machine gets, as far as this one knows it without the cluster."""
+    host, own_port = plain_host(address), port_of(config.advertise_peer)
+    settings = for_another(member.settings(), host, (port_of(address) or own_port) - own_port)
+    paths = {key: _from_root(member.machine, settings[key]) for key in file_options(settings)}
+    peer = config.peer_tls.reached(settings.get("advertise-peer", settings["listen-peer"]))
+    parcel = Parcel(name=name, peer=peer, join=(), others=(), settings=settings | paths)
+    if member.is_prepared:
+        pair, passwords = authority(), member.machine.passwords()
+        parcel = replace(parcel, authority=(pair.certificate, pair.key), passwords=passwords)
+    files = {}
+    for port in ("", "peer-"):
+        if trusted := settings.get(f"{port}trusted-ca-file"):
+            files[paths[f"{port}trusted-ca-file"]] = read_pem(Path(trusted))
+        if (own := settings.get(f"{port}cert-file")) and paths[f"{port}cert-file"] not in files:
+            if not is_signed_by(read_pem(Path(own)), authority().certificate):
+                raise Misuse(
+                    f"{own} is of another authority, so no certificate can be made for {name}. "
+                    "Name its folder with --certs, or bring one there and use `coord member start`"
+                )
+            made = issue_member(authority(), name, (host, *LOOPBACK), _now(), DAYS)
+            files[paths[f"{port}key-file"]] = made.key
+            # Both may be in one file.
+            before = files.get(paths[f"{port}cert-file"], b"")
+            files[paths[f"{port}cert-file"]] = made.certificate + before
+    return replace(parcel, files=files)
+
+
+def _authority(machine: Machine, certs: Path | None) -> Pair:
+    for path in [certs] if certs else [machine.tls, Path("coord-certs")]:
+        if (folder := CertificateFolder(path)).key_file(AUTHORITY).exists():
+            return folder.read(AUTHORITY)
+    raise Misuse("a certificate must be made, but there is no ca.key; name its folder with --certs")
+
+
+def _from_root(machine: Machine, path: str) -> str:
+    if not (whole := Path("/", path)).is_relative_to(machine.root):
+        raise Misuse(f"the settings name {path}, which is not under {machine.root}")
+    return str(whole.relative_to(machine.root))
+
+
+def _expect(client: coord.Client, name: str, peer: str) -> None:
+    if any(each.name == name and each.node for each in client.members().members):
+        raise Misuse(f"{name} is a member; choose another name, or add --replace or --move")
+    client.add_member(name, peer)
+
+
+def _now() -> datetime:
+    return datetime.now(UTC).replace(microsecond=0)

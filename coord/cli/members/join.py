@@ -1,0 +1,131 @@
+"""`coord member join`: makes a new machine a member, with an invitation."""
+
+import sys
+import tomllib
+from collections.abc import Mapping
+from typing import Any
+
+import attrs
+import click
+
+import coord
+from coord.certificates.hosts import plain_host
+from coord.certificates.issuer import Pair
+from coord.cli.members import invitation
+from coord.cli.members.invitation import Parcel
+from coord.cli.members.local_member import (
+    LocalMember,
+    edited,
+    file_options,
+    port_of,
+)
+from coord.cli.members.operator import (
+    wait_for_member,
+    wait_option,
+)
+from coord.cli.server import root_option, service_options, show, start
+from coord.errors import Misuse
+from coord.machine import writer
+from coord.machine.layout import MEMBER_ACCOUNT, Machine
+from coord.machine.plan import Entry, Server, member_unit, plan
+from coord.machine.services import systemctl
+from coord.transport.addresses import secured
+
+_REQUEST_MS = 20_000
+_TEXT_MAX = 16_384
+
+
+@click.command(name="join")
+@click.argument("text", metavar="INVITATION")
+@service_options
+@wait_option
+@root_option
+def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) -> None:
+    """Make this machine a member, with an invitation of `coord member invite`.
+
+    The command writes certificates, settings and units, starts them, and waits until the member
+    votes. If the inviting machine was made by `coord server set-up`, this one becomes its equal,
+    with a console and a backup of its own. After an error, the command can be repeated.
+
+    Other users of this machine can see command lines; with INVITATION -, it is read from the
+    standard input.
+
+    \b
+    Example:
+        coord member join - -A shop < invitation.txt
+    """
+    found = invitation.parse(sys.stdin.read(_TEXT_MAX) if text == "-" else text)
+    with invitation.opened(found, _REQUEST_MS) as (parcel, client):
+        member = LocalMember(machine, parcel.name)
+        server = _server(parcel, services)
+        entries = _entries(member, parcel, server)
+        _refuse_other_use(member, parcel, entries)
+        show(entries, dry_run=False)
+        writer.write(machine, entries)
+        if parcel.brings_data:
+            writer.hand_over(machine, member.data)
+        if server is None:
+            systemctl(machine, "daemon-reload")
+        if start(machine, server) if server else systemctl(machine, "enable", "--now", member.unit):
+            wait_for_member(client, member.config(), wait_ms)
+    if server is not None:
+        with coord.connect(str(machine.connection("root"))) as root:
+            invitation.sweep(root)
+
+
+def _server(parcel: Parcel, services: Mapping[str, Any]) -> Server | None:
+    """Return the prepared server that this machine becomes; None if it only runs a member."""
+    if parcel.authority is None:
+        if services["app"] or services["backup"]:
+            raise click.UsageError("--app and --backup need a cluster of `coord server set-up`")
+        return None
+    return Server(
+        name=parcel.name,
+        host=plain_host(parcel.peer),
+        port=port_of(parcel.peer),
+        authority=Pair(*parcel.authority),
+        passwords=parcel.passwords,
+        join=parcel.join,
+        others=parcel.others,
+        **services,
+    )
+
+
+def _entries(member: LocalMember, parcel: Parcel, server: Server | None) -> list[Entry]:
+    """Return the machine's files; those of the parcel take the place of a new server's."""
+    machine = member.machine
+    planned = plan(machine, server) if server else [member_unit(machine)]
+    entries = {each.path: each for each in planned}
+    for path, content in parcel.files.items():
+        entry = Entry(machine.root / path, "certificate", content)
+        if b"PRIVATE KEY" in content:
+            entry = Entry(entry.path, "key of the member", content, 0o600, MEMBER_ACCOUNT)
+        entries[entry.path] = attrs.evolve(entries.get(entry.path, entry), content=content)
+    settings = {**parcel.settings, "join": ",".join(parcel.join)}
+    settings |= {key: str(machine.root / settings[key]) for key in file_options(settings)}
+    if server is not None:  # it knows on which of the host's addresses to listen
+        own = tomllib.loads((entries[member.file].content or b"").decode())["serve"]
+        settings |= {key: own[key] for key in ("listen-peer", "listen-client")}
+    text = edited("", settings).encode()
+    entries[member.file] = Entry(member.file, "settings of the member", text)
+    return list(entries.values())
+
+
+def _refuse_other_use(member: LocalMember, parcel: Parcel, entries: list[Entry]) -> None:
+    """Refuse a machine that has files of another member or cluster, which are never overwritten."""
+    known, etc = member.machine.member_name(), member.machine.etc
+    trusted = {parcel.settings.get(f"{port}trusted-ca-file") for port in ("", "peer-")}
+    authorities = {member.machine.root / path for path in trusted if path}
+    is_foreign = any(
+        each.path.exists() and each.path.read_bytes() != each.content
+        for each in entries
+        if each.path in authorities
+    )
+    if known not in (None, member.name) or is_foreign or (
+        known and secured(member.config().advertise_peer) != secured(parcel.peer)
+    ):  # fmt: skip
+        raise Misuse(f"{etc} is of another member or cluster; stop that, and move the folder away")
+    if parcel.brings_data and not member.has_data:
+        raise Misuse(f"{member.name} moves here, so copy its data folder to {member.data} first")
+    if member.has_data and not (parcel.brings_data or known):
+        raise Misuse(f"{member.data} has data; move them away, or invite with --move")

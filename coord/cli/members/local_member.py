@@ -1,0 +1,249 @@
+"""The member on a machine: its settings, and its data folder.
+
+The settings file is the operator's. Only the lines that say where the member listens and how it
+finds its cluster are ever changed, and all others stay as they are written.
+"""
+
+import ipaddress
+import itertools
+import json
+import re
+import shutil
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+from coord.certificates.hosts import plain_host
+from coord.certificates.port import PortTls
+from coord.cli.settings_file import BYTES_MAX, option_name, read_settings
+from coord.config import NodeConfig
+from coord.errors import ErrorCode, Misuse
+from coord.machine import writer
+from coord.machine.layout import Machine
+from coord.machine.plan import Entry
+from coord.process.directory_sync import sync_directory_at
+from coord.process.text_files import read_text_file
+from coord.transport.addresses import secured
+
+Settings = Mapping[str, Any]
+"""Options of `coord serve` by name; in changes, None removes one."""
+
+_PORTS = ("listen-peer", "listen-client", "advertise-peer", "advertise-client")
+_SIDE_PORTS = ("listen-http", "listen-etcd")
+_OWN = ("name", "data-dir", "initial-cluster", "join", "learner", "member-url")
+_ADDRESS = re.compile(r"(?P<scheme>\w+://)?(?P<host>.*):(?P<port>\d+)")
+_KEY = re.compile(r"""\s*["']?([\w -]+?)["']?\s*=""")
+_TABLE = re.compile(r"""\s*\[\s*["']?(\w+)["']?\s*\]""")
+_OF_VOLUMES = ("lost+found", ".snapshot", ".zfs")
+
+
+@attrs.frozen
+class LocalMember:
+    """A member that a machine runs, or is about to."""
+
+    machine: Machine
+    name: str
+
+    @property
+    def unit(self) -> str:
+        """Its service."""
+        return f"coord@{self.name}"
+
+    @property
+    def file(self) -> Path:
+        """Its settings file."""
+        return self.machine.settings(self.name)
+
+    @property
+    def data(self) -> Path:
+        """Its data folder."""
+        return self.machine.data(self.name)
+
+    @property
+    def is_prepared(self) -> bool:
+        """Whether its machine has the authority and the passwords of `coord server set-up`."""
+        return self.machine.connection("root").exists()
+
+    def settings(self) -> Settings:
+        """Return its settings; none without a file."""
+        return read_settings(str(self.file), "serve") if self.file.exists() else {}
+
+    def config(self, changes: Settings | None = None) -> NodeConfig:
+        """Return its addresses, certificates and token, as they would be after `changes`.
+
+        Raises:
+            Misuse: they are missing or unusable.
+        """
+        tls = [each.name.replace("_", "-") for each in attrs.fields(PortTls)]
+        wanted = (*_PORTS, "cluster-token", "learner", *tls, *(f"peer-{each}" for each in tls))
+        found = {**self.settings(), **(changes or {})}
+        if not all(found.get(each) for each in _PORTS[:2]):
+            raise _misuse(f"{self.file} does not name both listen-peer and listen-client")
+        given = {each.replace("-", "_"): found[each] for each in wanted if found.get(each)}
+        return NodeConfig(name=self.name, data_dir=self.data, **given)
+
+    def moved(self, peer: str | None, client: str | None) -> dict[str, str]:
+        """Return the changes with which it is reached at these addresses; None keeps one."""
+        settings, changes = self.settings(), {}
+        for port, address in (("peer", peer), ("client", client)):
+            listens, advertises = f"listen-{port}", f"advertise-{port}"
+            before = settings.get(advertises) or settings.get(listens)
+            if address is None or secured(address) == secured(before or ""):
+                continue
+            changes[advertises if advertises in settings else listens] = address
+            if before:
+                host, shift = _parts(address)[1], _parts(address)[2] - _parts(before)[2]
+                for key in (listens, *(_SIDE_PORTS if port == "client" else ())):
+                    if key in settings and key not in changes:
+                        by = shift if key == listens else 0
+                        changes[key] = _shifted(settings[key], host, by)
+        return changes
+
+    def change(self, changes: Settings) -> None:
+        """Write changes into the settings file, which is created if it is missing.
+
+        Raises:
+            Misuse: see `edited`; nothing was changed.
+        """
+        entry, text = Entry(self.file, "", owner=""), ""
+        if self.file.exists():
+            text, owner = read_text_file(str(self.file), BYTES_MAX), self.file.stat()
+            entry = attrs.evolve(entry, path=self.file.resolve(), mode=owner.st_mode & 0o777)
+        if (new := edited(text, changes)) != text:
+            writer.put(self.machine, attrs.evolve(entry, content=new.encode()))
+            if text and self.machine.is_real:
+                shutil.chown(entry.path, owner.st_uid, owner.st_gid)
+
+    def set_data_aside(self) -> Path | None:
+        """Leave no data in the data folder; return where they are now, or None without any."""
+        if not (found := _contents(self.data)):
+            return None
+        names = (f"{self.name}.old{f'.{n}' if n > 1 else ''}" for n in itertools.count(1))
+        aside = next(path for name in names if not (path := self.data.with_name(name)).exists())
+        if self._stays:
+            aside.mkdir(mode=0o700)
+            for each in found:
+                shutil.move(each, aside)
+        else:
+            self.data.rename(aside)
+        sync_directory_at(aside.parent)
+        return aside
+
+    def delete_data(self) -> None:
+        """Delete its data."""
+        for each in _contents(self.data):
+            shutil.rmtree(each) if each.is_dir() and not each.is_symlink() else each.unlink()
+        if self.data.exists() and not self._stays and not any(self.data.iterdir()):
+            self.data.rmdir()
+
+    def take_data(self, folder: Path) -> None:
+        """Make a folder its data, after the former ones were set aside."""
+        writer.hand_over(self.machine, folder)
+        if self._stays:
+            for each in _contents(folder):
+                shutil.move(each, self.data)
+            folder.rmdir()
+            writer.hand_over(self.machine, self.data)
+        else:
+            shutil.rmtree(self.data, ignore_errors=True)  # at most, what its volume had made
+            folder.rename(self.data)
+        sync_directory_at(self.data.parent)
+
+    @property
+    def has_data(self) -> bool:
+        """Whether its data folder holds anything."""
+        return bool(_contents(self.data))
+
+    @property
+    def _stays(self) -> bool:
+        """Whether the folder is the place of a volume, so that only its contents can move."""
+        return self.data.is_mount() or self.data.is_symlink()
+
+
+def edited(text: str, changes: Settings) -> str:
+    """Return a settings file with other values for `coord serve`, and all else as it was.
+
+    Raises:
+        Misuse: an option is written in a way that cannot be changed line by line.
+    """
+    if not changes:
+        return text
+    kept, table, place = [], "", None
+    for line in text.splitlines():
+        if found := _TABLE.match(line):
+            table = option_name(found[1])
+        key = _KEY.match(line)
+        if not (key and table in ("", "serve") and option_name(key[1]) in changes):
+            kept.append(line)
+        if table == "serve" and place is None:
+            place = len(kept)
+    new = [
+        f"{name} = {json.dumps(value, ensure_ascii=False)}"
+        for name, value in changes.items()
+        if value is not None
+    ]
+    lines = [*kept, "[serve]", *new] if place is None else [*kept[:place], *new, *kept[place:]]
+    result = "".join(f"{line}\n" for line in lines)
+    try:
+        tomllib.loads(result)
+    except tomllib.TOMLDecodeError:
+        raise _misuse(f"in the settings, write {', '.join(changes)} on one line each") from None
+    return result
+
+
+def for_another(settings: Settings, host: str, shift: int) -> dict[str, Any]:
+    """Return the settings of a member for one on another host, with ports higher by `shift`."""
+    found = {name: value for name, value in settings.items() if name not in _OWN}
+    for name in found.keys() & {*_PORTS, *_SIDE_PORTS}:
+        # Without an advertised address, the one it listens on is told to others.
+        is_told = name in _PORTS and (name.startswith("adv") or f"advertise{name[6:]}" not in found)
+        found[name] = _shifted(found[name], host, shift, is_told=is_told)
+    return found
+
+
+def file_options(settings: Settings) -> list[str]:
+    """Return the names of those options that are paths of certificates or keys."""
+    return [name for name in settings if name.endswith("-file")]
+
+
+def port_of(address: str) -> int:
+    """Return the port of an address; 0 if it names none."""
+    return _parts(address)[2]
+
+
+def _shifted(address: str, host: str, shift: int, *, is_told: bool = False) -> str:
+    """Return an address on another host; one that is only listened on may suit every host."""
+    scheme, before, port = _parts(address)
+    if not port:
+        return address
+    if is_told or not _is_on_every_host(before):
+        before = f"[{host}]" if ":" in host and not host.startswith("[") else host
+    return f"{scheme}{before}:{port + shift}"
+
+
+def _is_on_every_host(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(plain_host(host)).is_loopback
+    except Misuse:
+        return True  # a wildcard
+    except ValueError:
+        return host == "localhost"
+
+
+def _parts(address: str) -> tuple[str, str, int]:
+    found = _ADDRESS.fullmatch(address)
+    if found is None or (":" in found["host"] and not found["host"].startswith("[")):
+        return "", address, 0
+    return found["scheme"] or "", found["host"], int(found["port"])
+
+
+def _contents(folder: Path) -> list[Path]:
+    found = folder.iterdir() if folder.is_dir() else ()
+    return [each for each in found if each.name not in _OF_VOLUMES]
+
+
+def _misuse(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -1,0 +1,196 @@
+"""What the commands for the member on this machine share: its name, connections and waits."""
+
+import functools
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import attrs
+import click
+
+import coord
+from coord.cli.access import access
+from coord.cli.arguments import SECONDS
+from coord.cli.connection import cluster_options
+from coord.cli.member_access import NOT_LET_IN, access_to_members
+from coord.cli.members.local_member import LocalMember
+from coord.cli.server import root_option
+from coord.client.connection import Connection
+from coord.client.credentials import Access
+from coord.client.settings import endpoints_from, names_cluster
+from coord.config import MEMBER_NAME, NodeConfig
+from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
+from coord.machine.layout import Machine
+from coord.machine.services import systemctl, systemctl_of
+
+ASK_MS = 2_000  # for members that may be down
+_PAUSE_S = 0.2
+
+wait_option = click.option(
+    "--wait", "wait_ms", type=SECONDS, default="60", show_default=True,
+    help="How long to wait until the member has caught up, in seconds.",
+)  # fmt: skip
+
+
+@attrs.frozen
+class Operator:
+    """Who runs a command for the member on this machine, and how they reach its cluster."""
+
+    member: LocalMember
+    connection: Connection
+    timeout_ms: int
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The client addresses that the options, the variables or the machine name."""
+        named = self.connection.endpoints
+        return endpoints_from(named, {}) if names_cluster(named) else ()
+
+    def connect(self, config: NodeConfig, *addresses: str, **other: Any) -> coord.Client:
+        """Connect to `addresses`, else to the cluster; `other` replaces parts of the log-in."""
+        told = self.connection.access
+        if not (told["cacert"] or told["cert"]) and told["verify"] is not False:
+            told = Access(**{**told, **access_to_members(config)})
+        named = addresses or self.addresses or (config.advertise_client,)
+        reached = [config.client_tls.reached(address) for address in named]
+        return coord.connect(reached, **{"timeout_ms": self.timeout_ms, **told, **other})
+
+    def refuse_plain(self, config: NodeConfig, *addresses: str) -> None:
+        """Refuse a member without TLS in a cluster that has it at these or the usual addresses."""
+        is_tls = any(each.startswith("tls://") for each in (*self.addresses, *addresses))
+        if is_tls and not (config.client_tls.is_on or config.peer_tls.is_on):
+            raise Misuse(
+                f"the cluster uses TLS, and {self.member.file} names no certificate. Copy the "
+                "settings and certificates of a member here, or use `coord member invite`"
+            )
+
+    def service(self, *verb: str) -> None:
+        """Start, stop or otherwise change the member's service."""
+        systemctl(self.member.machine, *verb, self.member.unit)
+
+    def wait(self, config: NodeConfig, wait_ms: int, *, may_be_refused: bool = False) -> None:
+        """Wait until the member has caught up; see `wait_for_member`."""
+        with self.connect(config, config.advertise_client) as client:
+            wait_for_member(client, config, wait_ms, may_be_refused=may_be_refused)
+
+
+def as_operator(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that name the member and the cluster, and pass an Operator first."""
+
+    @click.option(
+        "--config", "settings_file", metavar="FILE", type=click.Path(path_type=Path),
+        help="The member's settings, /etc/coord/NAME.toml. Default: the only such file.",
+    )  # fmt: skip
+    @root_option
+    @cluster_options
+    @functools.wraps(command)
+    def run(
+        machine: Machine,
+        settings_file: Path | None,
+        endpoints: str | None,
+        timeout_ms: int,
+        **options: Any,
+    ) -> Any:
+        member = _member_of(machine, settings_file)
+        if endpoints is None and member.is_prepared:
+            endpoints = str(member.machine.connection("root"))
+        connection = Connection.of(endpoints, access(), os.environ)
+        return command(Operator(member, connection, timeout_ms), **options)
+
+    return run
+
+
+def check_services(machine: Machine) -> None:
+    """Refuse to begin a procedure whose steps this user cannot run on this machine."""
+    if machine.is_real and os.geteuid() != 0:
+        raise click.UsageError("run it as root")
+    if systemctl_of(machine) is None:
+        where = "this machine runs no systemd" if machine.is_real else f"{machine.root}/bin is bare"
+        raise Misuse(f"the command starts and stops services with systemctl, and {where}")
+
+
+def wait_for_member(
+    client: coord.Client, config: NodeConfig, wait_ms: int, *, may_be_refused: bool = False
+) -> None:
+    """Wait until a member answers with the newest data, and votes unless it is a learner for good.
+
+    Args:
+        client: knows the member's address.
+        config: the member's.
+        wait_ms: how long to wait.
+        may_be_refused: whether a refused log-in is answer enough.
+
+    Raises:
+        Unavailable: it does not do so in time. Its service goes on.
+        Refused: the client may not ask.
+    """
+    why = ""
+    for _ in attempts(wait_ms):
+        try:
+            if not (why := _what_it_lacks(client, config)):
+                click.echo(f"{config.name} serves at {config.advertise_client}")
+                return
+        except CoordError as error:
+            if error.code in NOT_LET_IN:
+                if not may_be_refused:
+                    raise
+                click.echo(f"{config.name} serves at {config.advertise_client}, but {error}")
+                return
+            why = str(error)
+    raise Unavailable(
+        f"{config.name} was started, but does not serve yet: {why}; "
+        f"see journalctl -u coord@{config.name}"
+    )
+
+
+def attempts(wait_ms: int) -> Iterator[None]:
+    """Yield at once, and then after short pauses until the time is over."""
+    until_s = time.monotonic() + wait_ms / 1000
+    yield
+    while time.monotonic() < until_s:
+        time.sleep(_PAUSE_S)
+        yield
+
+
+def replace_stopped(client: coord.Client, name: str, peer: str) -> None:
+    """Replace a member that has just stopped, which the leader takes a moment to notice."""
+    for _ in attempts(3 * ASK_MS):
+        try:
+            client.replace_member(name, peer)
+        except Refused as error:
+            if error.code is not ErrorCode.MEMBER_IS_ALIVE:
+                raise
+            refusal = error
+        else:
+            return
+    raise refusal
+
+
+def _what_it_lacks(client: coord.Client, config: NodeConfig) -> str:
+    at = config.advertise_client
+    try:
+        client.get("health", endpoint=at, timeout_ms=ASK_MS)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:  # that also takes a current member
+            raise
+    status = client.status(at, timeout_ms=ASK_MS)
+    if status.alarms:
+        return ", ".join(status.alarms)
+    if any(each.voter and each.node == status.node for each in status.members):
+        return ""
+    listed = client.members(timeout_ms=ASK_MS).members
+    return "" if any(e.observer and e.node == status.node for e in listed) else "it has no vote"
+
+
+def _member_of(machine: Machine, settings_file: Path | None) -> LocalMember:
+    if settings_file is None:
+        if (name := machine.member_name()) is None:
+            raise Misuse(f"{machine.etc} has no settings of a member; name them with --config")
+        return LocalMember(machine, name)
+    file = Path(os.path.abspath(settings_file))
+    member = LocalMember(Machine(file.parent.parent.parent), file.stem)
+    if member.file != file or not MEMBER_NAME.fullmatch(member.name):
+        raise click.UsageError(f"--config {settings_file}: it must be /etc/coord/NAME.toml")
+    return member

@@ -1,0 +1,190 @@
+"""`coord member restore`: other data for this machine's member, with all else as it was."""
+
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import click
+
+from coord.cli.backup_source import PathOrUrl, point_options
+from coord.cli.founding import add_users
+from coord.cli.members.local_member import LocalMember
+from coord.cli.members.operator import ASK_MS, Operator, as_operator, check_services, wait_option
+from coord.cli.members.service import client_option, peer_option
+from coord.config import NodeConfig, parse_initial_cluster
+from coord.errors import CoordError, Corruption, Misuse, Refused
+from coord.machine import writer
+from coord.protocol.requests import StatusReply
+from coord.transport.addresses import secured
+from coord.wal.identity import IDENTITY_NAME
+from coord.wal.origin import ORIGIN_NAME, decode_origin
+
+
+@click.command(name="restore")
+@click.argument(
+    "source", metavar="[BACKUP]", required=False, type=PathOrUrl(exists=True, allow_dash=True)
+)
+@point_options
+@click.option(
+    "--hold", is_flag=True, help="Let no worker start a job until `coord backup release`."
+)
+@click.option(
+    "--majority-lost", is_flag=True,
+    help="Instead of BACKUP, take the member's own data, because the others are lost for good.",
+)  # fmt: skip
+@click.option(
+    "--salvage", is_flag=True,
+    help="Instead of BACKUP, take what is readable of the member's own damaged data.",
+)  # fmt: skip
+@click.option(
+    "--initial-cluster",
+    help="Restore all these members from the same BACKUP, n1=tcp://host:port,n2=tcp://host:port. "
+    "Default: this one alone.",
+)
+@peer_option
+@client_option
+@wait_option
+@as_operator
+def restore(
+    operator: Operator,
+    source: str | None,
+    initial_cluster: str | None,
+    peer: str | None,
+    client: str | None,
+    wait_ms: int,
+    **how: Any,
+) -> None:
+    """Begin a new cluster on this machine with the data of BACKUP.
+
+    BACKUP is a file of `coord snapshot save`, or the place of a continuous backup. Stop the other
+    members first, and afterwards run `coord member rejoin` on each.
+
+    Certificates and settings stay. Users are those of the backup; if it requires no log-ins and the
+    member did, the member's stay too. The old data are kept as NAME.old, and are left in place if
+    the backup cannot be used.
+
+    \b
+    Example:
+        coord member restore /var/backups/coord-continuous --until 14:02:59
+    """
+    member = operator.member
+    if (source is None) != (how["majority_lost"] or how["salvage"]):
+        raise click.UsageError("give either BACKUP, or --majority-lost or --salvage")
+    check_services(member.machine)
+    changes = member.moved(peer, client)
+    config = member.config(changes)
+    initial_cluster = initial_cluster or f"{member.name}={config.advertise_peer}"
+    is_alone = len(parse_initial_cluster(initial_cluster)) == 1
+    if member.is_prepared and not is_alone:
+        raise click.UsageError("leave out --initial-cluster, and let the other members rejoin")
+    operator.refuse_plain(config)
+    if member.file.exists():
+        _refuse_running_cluster(operator, config)
+    operator.service("stop")
+    fresh = member.data.with_name(f"{member.name}.restored")
+    try:
+        _restore_into(fresh, member, config, source, initial_cluster, how)
+    except CoordError:
+        shutil.rmtree(fresh, ignore_errors=True)
+        click.echo(f"nothing was changed; to go on: systemctl start {member.unit}", err=True)
+        raise
+    is_foreign = _cluster_of(member.data) not in (0, _cluster_of(fresh))
+    if aside := member.set_data_aside():
+        click.echo(f"its old data are in {aside}")
+    member.take_data(fresh)
+    founding = None if member.is_prepared else initial_cluster  # add_users has founded it
+    member.change({**changes, "initial-cluster": founding, "join": None})
+    operator.service("enable", "--now")
+    if is_foreign:
+        click.echo(
+            "note: the backup is of another cluster, so restart all programs, and give a "
+            "continuous backup an empty folder",
+            err=True,
+        )
+    if is_alone:
+        operator.wait(config, wait_ms, may_be_refused=True)
+        _warn_if_open(operator, config)
+        # Or it would one day found an empty cluster without log-ins on a new disk.
+        member.change({"initial-cluster": None})
+        click.echo(f"on each other member: coord member rejoin --via {config.advertise_client}")
+
+
+def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
+    """Refuse while other members could go on without this one, as a second cluster."""
+    with operator.connect(config) as client:
+        answers = client.statuses(timeout_ms=min(operator.timeout_ms, ASK_MS)).values()
+    own = (config.name, secured(config.advertise_peer))
+    running = sorted(
+        each.name
+        for each in answers
+        if isinstance(each, StatusReply) and each.leader and each.name != config.name
+        if any((known.name, secured(known.peer)) == own for known in each.members)
+    )
+    if running:
+        stop = "; ".join(f"systemctl stop coord@{name}" for name in running)
+        raise Misuse(f"other members still run. Stop each on its machine first: {stop}")
+
+
+def _warn_if_open(operator: Operator, config: NodeConfig) -> None:
+    """Warn an operator who logs in, if neither the backup nor older data have required that."""
+    if operator.connection.user or operator.connection.token:
+        nobody = {"user": "", "password": "", "token": None}
+        with (
+            operator.connect(config, config.advertise_client, **nobody) as client,
+            suppress(Refused),
+        ):
+            if not client.auth.status().enabled:
+                click.echo("warning: it requires no log-ins; see `coord auth --help`", err=True)
+
+
+def _restore_into(
+    folder: Path,
+    member: LocalMember,
+    config: NodeConfig,
+    source: str | None,
+    initial_cluster: str,
+    how: dict[str, Any],
+) -> None:
+    from coord.cli import snapshot  # slow to import
+
+    def run(**more: Any) -> None:
+        shutil.rmtree(folder, ignore_errors=True)  # of an earlier attempt
+        click.get_current_context().invoke(
+            snapshot.restore,
+            source=source or str(member.data),
+            name=member.name,
+            data_dir=folder,
+            initial_cluster=initial_cluster,
+            cluster_token=config.cluster_token,
+            keep_log_ins=_last_data(member) if source else None,
+            **how,
+            **more,
+        )
+
+    writer.make_folder(folder.parent)
+    if not member.is_prepared:
+        run()
+        return
+    # The machine's services must be able to log in, whatever passwords the backup has.
+    try:
+        run(new_root_password_file=str(member.machine.connection("root")))
+    except Refused:  # it has no user root
+        run()
+    add_users(member.machine, member.name, config.advertise_peer, folder)
+
+
+def _last_data(member: LocalMember) -> Path | None:
+    """Return the folder in which the member has last run; a restored one may never have."""
+    earlier = member.data.parent.glob(f"{member.name}.old*")
+    folders = (member.data, *sorted(earlier, key=lambda each: -each.stat().st_mtime))
+    return next((each for each in folders if (each / IDENTITY_NAME).exists()), None)
+
+
+def _cluster_of(folder: Path) -> int:
+    """Return the id by which programs know the cluster of a data folder; 0 if it does not say."""
+    try:
+        origin = decode_origin((folder / ORIGIN_NAME).read_bytes())
+    except (OSError, Corruption):
+        return 0
+    return origin.lineage or origin.cluster

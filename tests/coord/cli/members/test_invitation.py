@@ -1,0 +1,66 @@
+"""An invitation opens its parcel and nothing else, once, and only for its time."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+import coord
+from coord.auth import tokens
+from coord.cli.members import invitation
+from coord.cli.members.invitation import Invitation, Parcel, deposit, opened, parse
+from coord.errors import Misuse, Refused
+from coord.simulation.cluster.users import ROOT_PASSWORD, apply_change, users_on
+from coord.testing.local_cluster import started_cluster
+
+SAMPLE = Invitation(("tls://10.0.0.1:7412",), bytes(range(32)), "token")
+
+
+def test_it_is_read_within_its_command_and_over_several_lines() -> None:
+    text = SAMPLE.text
+    assert parse(f"coord member join {text[:40]}\r\n  {text[40:]}\n") == SAMPLE
+    assert "token" not in repr(SAMPLE)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "n2", "coord-invitation-é", SAMPLE.text[:-3], SAMPLE.text.replace("B", "C")]
+)
+def test_one_that_is_not_whole_is_refused_without_being_quoted(text: str) -> None:
+    with pytest.raises(Misuse, match=r"^an invitation of `coord member invite` [a-z -]+$"):
+        parse(text)
+
+
+@pytest.mark.integration
+def test_it_opens_only_its_parcel_once_and_until_it_expires(tmp_path: Path) -> None:
+    with started_cluster(tmp_path, nodes=1) as cluster:
+
+        def log_in(user: str, password: str) -> coord.Client:
+            return coord.connect(cluster.endpoints, timeout=60, user=user, password=password)
+
+        def is_spent(made: Invitation) -> bool:
+            with pytest.raises(Refused, match="has expired or was used"), opened(made, 60_000):
+                pass
+            return True
+
+        with log_in("root", ROOT_PASSWORD) as root:
+            apply_change(root, users_on(0))
+            parcel = Parcel(
+                name="n2", peer="", join=(), others=(cluster.endpoints,), settings={"a": "secret"}
+            )
+            brief, made = (deposit(root, parcel, ttl_ms, log_in) for ttl_ms in (300_000, 600_000))
+            assert b"secret" not in root.get(made.name).kvs[0].value
+            lease = root.get(brief.name).kvs[0].lease
+            assert root.time_to_live(lease).granted_ms == 300_000
+            assert tokens.parse(brief.token).expires_ms < root.status().cluster_time_ms + 330_000
+            root.revoke(lease)  # as its end does
+            assert is_spent(brief)
+            assert is_spent(replace(made, key=brief.key))
+            invitation.sweep(root)
+            assert {each.name for each in root.auth.users()} == {"root", made.name}
+            with pytest.raises(OSError, match="a failed join"), opened(made, 60_000):
+                raise OSError("a failed join")
+            with opened(made, 60_000) as (found, guest):
+                assert found == parcel
+                with pytest.raises(Refused, match="needs read"):
+                    guest.get("other")
+            assert is_spent(made)
