@@ -63,7 +63,8 @@ class ZmtpChannel:
     @property
     def due_ms(self) -> float:
         """When link_events() has something to do even if nothing is readable, in monotonic ms."""
-        return self._outgoing.due_ms
+        # `receive` and `send` also notice changes, of which no descriptor tells afterwards.
+        return 0.0 if self._changes else self._outgoing.due_ms
 
     @property
     def fault(self) -> str:

@@ -487,7 +487,10 @@ class Driver:
     def send(self, address: str, payload: bytes) -> bool:
         """Queue one message."""
         channel = self._channels.get(address)
-        if channel is None or not channel.send(payload):
+        if channel is None:
+            return False
+        if not channel.send(payload):
+            self._tend_in_time(address, channel)  # it may just have found the connection broken
             return False
         if channel.signals_once and channel.pending():
             self._loop.call_soon(self._drain, address)
@@ -554,10 +557,13 @@ class Driver:
         # More may wait in the channel's own inbox, for which no descriptor becomes readable.
         if len(payloads) == MESSAGES_PER_TURN:
             self._loop.call_soon(self._drain, address)
+        self._tend_in_time(address, channel)
+        self._flush_now(now_ms)
+
+    def _tend_in_time(self, address: str, channel: LoopChannel) -> None:
         tending = self._tending.get(address)
         if tending is None or channel.due_ms < tending[0]:
             self._tend_later(address, channel)
-        self._flush_now(now_ms)
 
     def _tend_later(self, address: str, channel: LoopChannel) -> None:
         """Schedule the next check of a connection."""
