@@ -8,10 +8,9 @@ raises MaybeDone, and a watch neither skips nor repeats a revision.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from coord.client.ops import Text
-from coord.client.watch import WatchBatch
 from coord.errors import ErrorCode, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
@@ -26,6 +25,9 @@ from coord.protocol.requests import (
     TxnOp,
     TxnReply,
 )
+
+if TYPE_CHECKING:
+    from coord.client.watch import WatchBatch
 
 
 class KeptLease(Protocol):
@@ -42,7 +44,7 @@ class KeptLease(Protocol):
         ...
 
 
-Following = AsyncIterator[WatchBatch]
+Following = AsyncIterator["WatchBatch"]
 """A watch: whole revisions in order. Raises Refused COMPACTED if it has fallen too far behind."""
 
 
@@ -144,7 +146,7 @@ class UntilCompacted:
         return isinstance(error, Refused) and error.code is ErrorCode.COMPACTED
 
 
-async def next_batch(watch: Following) -> WatchBatch:
+async def next_batch(watch: Following) -> "WatchBatch":
     """Return the next batch of a watch.
 
     Raises:

@@ -185,14 +185,35 @@ assert threading.active_count() == 1, threading.enumerate()
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.parametrize("module", ["coord.workers.child.__main__", "coord.workers.facade.app"])
-def test_producers_and_children_start_without_the_slowest_imports(module: str) -> None:
-    """A module that they import logs with `LazyLog`."""
-    script = f"import sys, {module}; print(*sys.modules.keys() & ('structlog', 'rich'))"
+_DECLARING = "from coord.workers import App; App().job(name='f')(lambda: None)"
+_NEEDLESS_FOR_DECLARING = (
+    "structlog rich click coord.client.client coord.recipes.face coord.workers.worker.worker "
+    "coord.workers.flows.flow coord.workers.pipelines.store coord.workers.schedules.store"
+)
+_COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=False)"
+
+
+@pytest.mark.parametrize(
+    ("program", "forbidden"),
+    [
+        (_DECLARING, _NEEDLESS_FOR_DECLARING),
+        (f"import coord.workers.child.__main__; {_DECLARING}", _NEEDLESS_FOR_DECLARING),
+        (_COMMAND.format("worker"), "rich pygments"),
+        (_COMMAND.format("serve") + "; import coord.node.serve", "rich pygments"),
+    ],
+    ids=["producer", "child", "worker", "member"],
+)
+def test_processes_start_without_the_slow_imports_that_they_do_not_need(
+    program: str, forbidden: str
+) -> None:
+    """Import such a module in the function that needs it, and log with `LazyLog`."""
+    script = f"import sys; {program}; print(*sys.modules, file=sys.stderr)"
     done = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
-    assert done.stdout.split() == []
+    loaded = done.stderr.split()
+    assert "coord" in loaded
+    assert [name for name in forbidden.split() if name in loaded] == []
 
 
 def test_the_client_does_not_bring_the_server_along() -> None:

@@ -29,7 +29,6 @@ from typing import (
 )
 from weakref import WeakKeyDictionary
 
-from coord import aio
 from coord.client.connection import Connection
 from coord.client.credentials import Access
 from coord.client.ops import Text, key_bytes
@@ -314,7 +313,9 @@ class AppBase(HidesPlumbing):
         uses_embedded = not endpoints_from(self._endpoints or None, os.environ)
         if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
             logging.getLogger("coord.workers").warning(warning)
-        return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
+        from coord.aio import connect  # not before it is needed: it is slow to import
+
+        return connect(self._endpoints, read_from=self._read_from, **self._access)
 
 
 def _kept(endpoints: str | Iterable[str] | None) -> str | tuple[str, ...]:
@@ -326,7 +327,9 @@ def _kept(endpoints: str | Iterable[str] | None) -> str | tuple[str, ...]:
 def _check_connection(endpoints: object, access: Iterable[str]) -> None:
     """Refuse an unknown argument, and the name or broker that other libraries take first."""
     if unknown := [name for name in access if name not in Access.__annotations__]:
-        takers = (AppBase.__init__, aio.connect)
+        from coord.aio import connect
+
+        takers = (AppBase.__init__, connect)
         known = [name for each in takers for name in inspect.signature(each).parameters]
         known = [
             name for name in (*known, *Access.__annotations__) if name not in ("self", "access")

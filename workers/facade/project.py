@@ -9,9 +9,12 @@ import os
 import sys
 from pathlib import Path
 from types import FrameType
+from typing import TYPE_CHECKING
 
-from coord.client.embedded import EmbeddedPlace, place_of
 from coord.workers.jobs.keys import SPACE_DEFAULT
+
+if TYPE_CHECKING:
+    from coord.client.embedded import EmbeddedPlace
 
 _ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
 
@@ -57,7 +60,7 @@ def project_of(file: str) -> Path:
     return next(outside_packages, folder)
 
 
-def owner_of(place: EmbeddedPlace) -> Path | None:
+def owner_of(place: "EmbeddedPlace") -> Path | None:
     """Return the project that the default space belongs to; None if it is free."""
     return place.project_link.resolve() if place.project_link.exists() else None
 
@@ -73,6 +76,8 @@ def claim_space(space: bytes, file: str) -> str:
     """
     if space != SPACE_DEFAULT:
         return ""
+    from coord.client.embedded import place_of  # only for programs that connect
+
     place, project = place_of(os.environ), project_of(file)
     if owner_of(place) is None:
         if place.project_link.is_symlink():  # to a project that was moved or deleted
