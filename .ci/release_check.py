@@ -1,10 +1,11 @@
 """Run everything that a release must pass, and print one table.
 
 Without names, this runs the parts that have not yet passed on this commit, so repeating the command
-continues an interrupted check. Named parts run in any case.
+continues an interrupted check. A result of an earlier commit counts if no file that can affect its
+part has changed since. Named parts run in any case.
 
-The exit code is 0 only if every part has passed on this commit. It is 1 if a part has failed, 2 if
-the check was refused, and 3 if a part was skipped, interrupted or has not run.
+The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
+if the check was refused, and 3 if a part was skipped, interrupted or has not run.
 """
 
 import argparse
@@ -20,6 +21,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -41,6 +43,12 @@ class Part:
     command: str
     needs: tuple[str, ...] = ()
     advice: str = ""
+    unaffected_by: tuple[str, ...] = ()
+    """Patterns of the paths that cannot change its result; `*` also matches a slash."""
+
+    def is_affected_by(self, path: str) -> bool:
+        """Whether a change of this file calls for a new run."""
+        return not any(fnmatchcase(path, pattern) for pattern in self.unaffected_by)
 
 
 @dataclass(frozen=True)
@@ -51,7 +59,8 @@ class Result:
     seconds: int = 0
     note: str = ""
     failures: int = 0
-    """Counts all runs on this commit, so that a pass at the second try is seen as one."""
+    """Counts all runs since a change affected it, so a pass at the second try is seen as one."""
+    commit: str = ""
 
 
 class Refused(Exception):
@@ -64,16 +73,32 @@ _READ_GOLDEN_FILES = "$(git grep -il golden -- '*/test_*.py' ':!*/releases/*' ':
 _SEEDS = {
     "sim": 1000, "sim-recipes": 120, "sim-jobs": 80, "sim-combinations": 1000, "sim-edits": 2000,
 }  # fmt: skip
+# Tests that read the manual are also in test-all, which every change affects.
+_PROSE = (
+    "docs/*.md", "docs/*.png", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md",
+    "SECURITY.md",
+)  # fmt: skip
+_OUTSIDE_THE_PACKAGE = (*_PROSE, "benchmarks/*", "deploy/*", "docs/*", "examples/*", "tests/*")
+
+
+def _tests(name: str, command: str) -> Part:
+    return Part(name, command, unaffected_by=_PROSE)
+
+
+def _simulation(target: str, variables: str = "") -> Part:
+    return Part(target, f"make {target} {variables}", unaffected_by=_OUTSIDE_THE_PACKAGE)
+
+
 # The short ones come first.
 PARTS = (
     Part("install-wheel", "make wheel && .ci/install wheel"),
     Part("install-git", ".ci/install git"),
     Part("check", "make check docs", ("npm",), "install Node.js"),
-    Part("old-data", f"{_PYTEST} tests/releases/test_stored_data.py {_READ_GOLDEN_FILES}"),
-    Part("upgrade", f"{_PYTEST} tests/releases --ignore tests/releases/test_stored_data.py"),
-    *(Part(name, f"make {name}") for name in ("sim-costs", "chaos", "chaos-jobs")),
-    *(Part(name, f"make {name}") for name in ("drill-jobs", "drill-costs", "test-web")),
-    *(Part(name, f"make {name} SEEDS={seeds}") for name, seeds in _SEEDS.items()),
+    _tests("old-data", f"{_PYTEST} tests/releases/test_stored_data.py {_READ_GOLDEN_FILES}"),
+    _tests("upgrade", f"{_PYTEST} tests/releases --ignore tests/releases/test_stored_data.py"),
+    *map(_simulation, ("sim-costs", "chaos", "chaos-jobs", "drill-jobs", "drill-costs")),
+    _tests("test-web", "make test-web"),
+    *(_simulation(name, f"SEEDS={seeds}") for name, seeds in _SEEDS.items()),
     Part("test-all", "make test-all"),
     Part(
         "test-chart",
@@ -84,6 +109,7 @@ PARTS = (
         ),
         "see Debian's iproute2, buildah and mmdebstrap, and conda-forge's kubernetes-server and "
         "kubernetes-client",
+        unaffected_by=_PROSE,
     ),
 )
 
@@ -97,9 +123,18 @@ class Check:
         self.folder = root / "build" / "release-check" / self.commit
 
     def result(self, part: Part) -> Result:
-        """Return what `part` last gave on this commit."""
-        file = self.folder / f"{part.name}.json"
-        return Result(**json.loads(file.read_text())) if file.exists() else Result()
+        """Return what `part` last gave in this commit's history, unless a change outdates it."""
+        for commit in _git(self._root, "rev-list", "--topo-order", self.commit).split():
+            file = self.folder.parent / commit / f"{part.name}.json"
+            if file.exists():
+                break
+        else:
+            return Result()
+        changed = _git(self._root, "diff", "--name-only", "--no-renames", "-z", commit, self.commit)
+        for path in filter(None, changed.split("\0")):
+            if part.is_affected_by(path):
+                return Result(note=f"{path} has changed since {commit[:8]}")
+        return replace(Result(**json.loads(file.read_text())), commit=commit)
 
     @contextlib.contextmanager
     def alone(self) -> Iterator[None]:
@@ -141,18 +176,18 @@ class Check:
             _say(f"{part.name}: {result.state}")
 
 
+def _git(root: Path, *words: str) -> str:
+    done = subprocess.run(["git", *words], cwd=root, capture_output=True, text=True)
+    if done.returncode:
+        raise Refused(f"this needs a git checkout: {done.stderr.strip()}")
+    return done.stdout.rstrip()
+
+
 def _clean_commit(root: Path) -> str:
     """Return the commit that is checked out, unless a file differs from it."""
-
-    def git(*words: str) -> str:
-        done = subprocess.run(["git", *words], cwd=root, capture_output=True, text=True)
-        if done.returncode:
-            raise Refused(f"this needs a git checkout: {done.stderr.strip()}")
-        return done.stdout.rstrip()
-
-    if changes := git("status", "--porcelain", "--untracked-files=normal"):
+    if changes := _git(root, "status", "--porcelain", "--untracked-files=normal"):
         raise Refused(f"results count only for a clean tree; commit or remove these:\n{changes}")
-    return git("rev-parse", "HEAD")
+    return _git(root, "rev-parse", "HEAD")
 
 
 def _has(need: str) -> bool:
@@ -186,17 +221,18 @@ def _skips_in(log: Path) -> str:
 
 
 def _table(commit: str, results: dict[str, Result]) -> str:
-    rows = [f"{'part':<18}{'result':<13}{'time':>8}  note"]
+    rows = [f"{'part':<18}{'result':<13}{'time':>8}  {'ran at':<8}  note"]
     for name, result in results.items():
         took = f"{result.seconds // 60}:{result.seconds % 60:02}"
         notes = [result.note]
         if result.failures and result.state != FAILED:
-            notes.append(f"earlier failures on this commit: {result.failures}")
+            notes.append(f"earlier failures: {result.failures}")
         shown = took if result.state in (PASSED, FAILED) else ""
-        rows.append(f"{name:<18}{result.state:<13}{shown:>8}  {'; '.join(filter(None, notes))}")
+        note = "; ".join(filter(None, notes))
+        rows.append(f"{name:<18}{result.state:<13}{shown:>8}  {result.commit[:8]:<8}  {note}")
     passed = sum(result.state == PASSED for result in results.values())
     verdict = "ready for release" if passed == len(results) else "NOT ready for release"
-    rows += ["", f"{passed} of {len(results)} parts have passed on {commit[:8]}: {verdict}"]
+    rows += ["", f"{passed} of {len(results)} parts have passed for {commit[:8]}: {verdict}"]
     return "\n".join(row.rstrip() for row in rows)
 
 

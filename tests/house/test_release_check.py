@@ -1,4 +1,4 @@
-"""`make release-check` passes only if every part has passed on one commit; parts are stand-ins."""
+"""`make release-check` passes only if every part has passed for one commit; parts are stand-ins."""
 
 import re
 import runpy
@@ -34,6 +34,10 @@ class Checkout:
         return code, ran.read_text().split()
 
     @property
+    def commit(self):
+        return SCRIPT["Check"](self.root).commit[:8]
+
+    @property
     def states(self):
         return [re.split(r"  +", row)[1] for row in self.table.splitlines()[1:-2]]
 
@@ -49,7 +53,7 @@ def test_only_what_has_not_passed_runs_again_and_an_earlier_failure_stays_visibl
     assert checkout.states == ["passed", "FAILED", "passed"]
     checkout.shell("touch build/mended")
     assert checkout.check(parts) == (0, ["b"])
-    assert "earlier failures on this commit: 1" in checkout.table
+    assert "earlier failures: 1" in checkout.table
     assert checkout.check(parts) == (0, [])
 
 
@@ -80,6 +84,45 @@ def test_results_count_only_for_their_commit_and_a_clean_tree(checkout):
     assert "stray" in checkout.told
     checkout.shell(f"git add stray && {COMMIT}")
     assert checkout.check(parts) == (0, ["a"])
+
+
+def test_after_a_commit_only_the_parts_that_it_can_affect_run_again(checkout):
+    parts = [noting("all"), noting("code", unaffected_by=("docs/*",))]
+    checkout.check(parts)
+    first = checkout.commit
+    checkout.shell(f"mkdir -p docs/ü; echo text > docs/ü/page.md; git add .; {COMMIT}")
+    assert checkout.check(parts, "--table") == (3, [])
+    assert f"docs/ü/page.md has changed since {first}" in checkout.table
+    assert checkout.check(parts) == (0, ["all"])
+    assert re.findall(r"0:\d\d  (\w+)", checkout.table) == [checkout.commit, first]
+    # Every commit since a run counts, and both names of a moved file.
+    checkout.shell(f"git mv docs/ü/page.md code.py; {COMMIT}; {COMMIT}")
+    assert checkout.check(parts) == (0, ["all", "code"])
+    checkout.shell(f"git mv code.py docs/code.py; {COMMIT}")
+    assert checkout.check(parts) == (0, ["all", "code"])
+
+
+def test_a_commit_hides_no_failure_behind_an_older_pass(checkout):
+    parts = [noting("a", "test ! -e build/broken")]
+    checkout.check(parts)
+    checkout.shell(f"touch build/broken; {COMMIT}")
+    checkout.check(parts, "a")
+    checkout.shell(f"rm build/broken; {COMMIT}")
+    assert checkout.check(parts, "--table") == (1, [])
+    assert checkout.check(parts) == (0, ["a"])
+    assert "earlier failures: 1" in checkout.table
+
+
+def test_source_tools_and_unknown_files_affect_every_part():
+    def affected(path):
+        return {part.name for part in SCRIPT["PARTS"] if part.is_affected_by(path)}
+
+    for path in ("coord/wal/log.py", "workers/a.md", "Makefile", "pyproject.toml", ".ci/x", "new"):
+        assert len(affected(path)) == len(SCRIPT["PARTS"]), path
+    always = {"install-wheel", "install-git", "check", "test-all"}
+    assert affected("docs/guides/jobs.md") == always
+    with_tests = always | {"old-data", "upgrade", "test-web", "test-chart"}
+    assert affected("tests/conftest.py") == affected("docs/public.txt") == with_tests
 
 
 @pytest.mark.parametrize(
