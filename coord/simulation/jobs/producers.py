@@ -1,6 +1,7 @@
 """Simulated programs that enqueue jobs, wait for endings, or interfere."""
 
 import asyncio
+import functools
 from collections.abc import Awaitable, Callable
 
 from coord.errors import CoordError
@@ -159,7 +160,10 @@ async def _set_limit(actor: Actor, limits: LimitStore) -> None:
         await limits.set(name, rule(actor))
 
 
+_parsed = functools.lru_cache(4_096)(JobId.parse)  # each program asks for all ids at every step
+
+
 def known_ids(actor: Actor, play: Play) -> list[JobId]:
     """Return the ids of all acknowledged jobs of a play."""
     orders = actor.journal.orders
-    return [JobId.parse(each.id) for each in orders if each.queue == play.space and each.id]
+    return [_parsed(each.id) for each in orders if each.queue == play.space and each.id]

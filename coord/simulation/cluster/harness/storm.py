@@ -8,8 +8,10 @@ and agree.
 """
 
 import random
+from bisect import bisect
 from collections import Counter
 from collections.abc import Callable
+from itertools import accumulate
 
 import attrs
 
@@ -84,13 +86,15 @@ class Storm:
             (rare.change, self._change_members),
             (0.003, self._transfer),
         ]
-        self._common: list[tuple[float, Callable[[], None]]] = [
+        common: list[tuple[float, Callable[[], None]]] = [
             (0.12, self._tick),
             (0.08, self._propose),
             (0.05, self._read),
             (0.25, self._finish_job),
             (0.50, self._move_message),
         ]
+        self._acts = [act for _, act in common]
+        self._bounds = list(accumulate(share for share, _ in common))[:-1]
 
     def run(self, steps: int) -> None:
         """Run `steps` steps with faults, then check that the group recovers.
@@ -107,9 +111,7 @@ class Storm:
             if self._luck.random() < chance:
                 act()
                 return
-        acts = [act for _, act in self._common]
-        weights = [weight for weight, _ in self._common]
-        self._luck.choices(acts, weights)[0]()
+        self._acts[bisect(self._bounds, self._luck.random())]()
 
     def _alive(self) -> int:
         alive = sorted(self.group.cores)
