@@ -14,9 +14,10 @@ from coord.simulation.recipes.campaign import never_happened, run_campaign, run_
 
 _SEEDS = (0, 1, 3, 5, 9)  # quick ones
 _PRINT_TRACES = """
-from coord.simulation.recipes.campaign import run_seed
-for seed in range(8):
-    print(run_seed(seed).trace)
+import itertools
+from coord.simulation.recipes.campaign import PARTS, run_seed
+for part, seed in zip(PARTS, itertools.cycle((3, 9, 10))):  # quick ones
+    print(part.name, run_seed(seed, (part,)).trace)
 """
 
 
@@ -54,7 +55,7 @@ def _traces(hash_seed: int) -> list[str]:
         text=True,
         check=True,
     )
-    return told.stdout.split()
+    return told.stdout.splitlines()
 
 
 def test_what_never_happened_is_named() -> None:
