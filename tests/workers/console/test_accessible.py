@@ -12,6 +12,8 @@ from tests.workers.console.gallery import LOOKS, addresses, shop_in_browser, vis
 from tests.workers.console.served import IN_BROWSER
 
 AXE = "axe-core@4.14.1"
+# The rules that read colours. Nothing else differs between light and dark.
+COLOURS = ["color-contrast", "link-in-text-block"]
 OVERFLOWS = """return [document.documentElement, ...document.forms].some(
     (each) => each.scrollWidth > each.clientWidth + 1)"""
 pytestmark = [
@@ -37,12 +39,14 @@ def axe(tmp_path_factory: pytest.TempPathFactory) -> str:
         return found.read().decode()
 
 
-def faults(page: Page, axe: str) -> list[tuple[str, str, str]]:
+def faults(page: Page, axe: str, *, only_colours: bool = False) -> list[tuple[str, str, str]]:
     """Return the violations: rule, description and HTML element."""
     if not page.run("return 'axe' in window"):
         page.evaluate(axe)
-    found: dict[str, Any] = page.run("return axe.run(document, {resultTypes: ['violations']})")
-    return [(each["id"], each["help"], each["nodes"][0]["html"]) for each in found["violations"]]
+    options = {"resultTypes": ["violations"], **({"runOnly": COLOURS} if only_colours else {})}
+    script = "return axe.run(document, arguments[0]).then((all) => all.violations)"
+    found: list[Any] = page.run(script, options)
+    return [(each["id"], each["help"], each["nodes"][0]["html"]) for each in found]
 
 
 def test_axe_finds_nothing_and_no_page_is_too_wide(axe: str) -> None:
@@ -50,7 +54,8 @@ def test_axe_finds_nothing_and_no_page_is_too_wide(axe: str) -> None:
     with shop_in_browser() as (page, served):
         for name, address in addresses(served):
             for look in visit(page, address, LOOKS):
-                found += [f"{name} {look}: {fault}" for fault in faults(page, axe)]
+                seen = faults(page, axe, only_colours=look.endswith("dark"))
+                found += [f"{name} {look}: {fault}" for fault in seen]
                 if page.run(OVERFLOWS):
                     found.append(f"{name} {look}: too wide")
     assert not found, "\n".join(found)
