@@ -5,6 +5,7 @@ made from the tables of docs/README.md and of the READMEs that it lists. A link 
 a folder leads to a page that shows it.
 """
 
+import gc
 import posixpath
 import re
 from pathlib import Path
@@ -26,6 +27,9 @@ COMMANDS = "docs/commands"
 MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
 _ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)\)", re.MULTILINE)
 _LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
+
+# The syntax trees of all modules stay in memory, where the collector would scan them very often.
+gc.set_threshold(200_000, 20, 20)
 
 Navigation = list["str | dict[str, str | Navigation]"]
 
