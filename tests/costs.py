@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from tests import seeds
+
 ROOT = Path(__file__).parents[1]
 COSTS = ROOT / "tests/costs.json"
 LISTED_MIN_S = 0.15
@@ -55,22 +57,27 @@ class Recorder:
         if option.quick or option.keyword or option.markexpr or "::" in "".join(config.args):
             raise pytest.UsageError("--record-costs needs whole files")
         self._measured = defaultdict(float)
+        self._seeds = {}
         self._since_s = 0.0
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logstart(self):
+        seeds.found.clear()
         self._since_s = _processor_s()
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self):
         report = yield
         report.processor_s = _processor_s() - self._since_s
+        report.seeds = dict(seeds.found)
         return report
 
     def pytest_runtest_logreport(self, report):
         if report.when == "teardown":
             self._measured[function_of(report.nodeid)] += report.processor_s
+            self._seeds[report.nodeid] = report.seeds
 
     def pytest_sessionfinish(self, session):
         if not hasattr(session.config, "workerinput"):
             write_costs(updated(read_costs(), self._measured))
+            seeds.write_seeds(self._seeds)

@@ -17,7 +17,7 @@ from tests.costs import Recorder, function_of, read_costs
 HERE = Path(__file__).parent
 BUDGET_S = 0.15
 GUARANTEE_BUDGET_S = 3.0
-COSTLY_FILE_S = 15.0
+COSTLY_FILE_S = 5.0
 UNLISTED_SLOW_S = 3.0  # a guess for a test with one of these markers
 _SLOW = ("long", "foreign", "integration")
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
@@ -86,7 +86,7 @@ class Tiers:
 def pytest_addoption(parser):
     parser.addoption("--quick", action="store_true", help="run only the tests of `make test`")
     parser.addoption(
-        "--record-costs", action="store_true", help="update tests/costs.json for the files that run"
+        "--record-costs", action="store_true", help="update the costs and seeds of the files run"
     )
     parser.addoption(
         "--no-skips", action="store_true", help="fail a test whose package or program is missing"

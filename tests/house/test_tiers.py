@@ -40,7 +40,7 @@ def run_pytest(*arguments, root=HERE.parent):
 @pytest.fixture
 def project(tmp_path):
     """A project with these plugins, a few tests, their costs and one guarantee."""
-    for name in ("pyproject.toml", "tests/tiers.py", "tests/costs.py"):
+    for name in ("pyproject.toml", "tests/tiers.py", "tests/costs.py", "tests/seeds.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(HERE.parent / name, tmp_path / name)
     (tmp_path / "docs/reference").mkdir(parents=True)
@@ -55,6 +55,7 @@ def project(tmp_path):
         "tests/test_deleted.py": {"test_deleted": 1},
     }
     (tmp_path / "tests/costs.json").write_text(json.dumps(costs))
+    (tmp_path / "tests/seeds.json").write_text("{}")
     return tmp_path
 
 
@@ -78,6 +79,31 @@ def test_a_complete_run_begins_with_costly_files_and_can_record_costs(project):
     assert (len(ran), ran[0], ran[1]) == (16, "test_slow", "test_cheap")
     costs = json.loads((project / "tests/costs.json").read_text())
     assert costs == {"tests/test_it.py": {"test_promise": pytest.approx(0.5, abs=0.21)}}
+
+
+SEARCH = """
+from pathlib import Path
+from tests.seeds import find_seed
+
+def test_search():
+    tried, showing = [], Path("showing").read_text().split()
+    find_seed(range(5), lambda seed: tried.append(seed) or str(seed) in showing)
+    Path("tried").write_text(" ".join(map(str, tried)))
+"""
+
+
+@pytest.mark.integration
+def test_a_search_begins_with_its_recorded_seed_and_goes_on_if_that_shows_nothing(project):
+    def tried(showing, *options):
+        (project / "showing").write_text(showing)
+        ran = run_pytest("tests/test_search.py", *options, root=project)
+        return ran.stdout if ran.returncode else (project / "tried").read_text()
+
+    (project / "tests/test_search.py").write_text(SEARCH)
+    assert tried("3", "--record-costs", "-n1") == "0 1 2 3"
+    assert tried("1 3") == "3"
+    assert tried("1") == "3 0 1"
+    assert "none of 5 seeds shows the planted bug" in tried("7")
 
 
 def defined_in(path: Path):

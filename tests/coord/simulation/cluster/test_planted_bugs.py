@@ -4,6 +4,7 @@ Every one of these was made by some system in earnest. The number of seeds is se
 the first finding took.
 """
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -26,17 +27,11 @@ from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, Message, Written
 from coord.simulation.cluster.campaign import Outcome, run_seed
 from coord.simulation.cluster.raft_campaign import run_raft_seed
+from tests.seeds import find_seed
 
 
-def _first_failure(
-    run: Callable[[int], Outcome], seeds: int, word: str = "", first: int = 0
-) -> str:
-    """Return the first failure that has the word in it; empty if there is none."""
-    for seed in range(first, first + seeds):
-        failure = run(seed).failure
-        if failure and word in failure:
-            return failure
-    return ""
+def _notices(run: Callable[[int], Outcome], seeds: int, said: str = ".", first: int = 0) -> None:
+    find_seed(range(first, first + seeds), lambda seed: re.search(said, run(seed).failure))
 
 
 def _whole(seed: int) -> Outcome:
@@ -50,7 +45,7 @@ def _rough(seed: int) -> Outcome:
 def test_votes_sent_before_they_are_durable_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     always = property(lambda _: True)
     monkeypatch.setattr(coord.raft.promises.Promises, "is_hard_durable", always)
-    assert "vote that is not durable" in _first_failure(_rough, 5)
+    _notices(_rough, 5, "vote that is not durable")
 
 
 def test_entries_acknowledged_before_they_are_durable_are_noticed(
@@ -60,9 +55,10 @@ def test_entries_acknowledged_before_they_are_durable_are_noticed(
         self.send(message)
 
     monkeypatch.setattr(coord.raft.state.State, "send_when_durable", send)
-    assert "match that is not durable" in _first_failure(_rough, 5)
+    _notices(_rough, 5, "match that is not durable")
 
 
+@pytest.mark.timeout(1200)
 def test_a_disk_that_says_durable_before_it_is_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -74,7 +70,7 @@ def test_a_disk_that_says_durable_before_it_is_is_noticed(
         self._answers.append(Written(asked.ticket))
 
     monkeypatch.setattr(storage, "write", hasty)
-    assert _first_failure(_whole, 20, "recovered", first=14)
+    _notices(_whole, 120, "recovered")
 
 
 def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,18 +78,18 @@ def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
         self._disk.enter("sync", self._name, self._life)
 
     monkeypatch.setattr(coord.simulation.cluster.disk.SimulatedFile, "sync", sync)
-    assert _first_failure(_whole, 20)
+    _notices(_whole, 20)
 
 
 def test_a_repeated_write_applied_again_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.store.dedup.Writer, "answer", lambda _self, _number: None)
-    assert _first_failure(_whole, 20)
+    _notices(_whole, 20)
 
 
 def test_a_snapshot_that_forgets_writers_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     restored = coord.store.dedup.Writers.restored
     monkeypatch.setattr(coord.store.dedup.Writers, "restored", lambda _states: restored([]))
-    assert _first_failure(_whole, 20)
+    _notices(_whole, 20)
 
 
 def test_a_renewal_without_effect_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +98,7 @@ def test_a_renewal_without_effect_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
         return lease.ttl_ms if lease else 0
 
     monkeypatch.setattr(coord.store.leases.Leases, "renew", renew)
-    assert _first_failure(_whole, 20)
+    _notices(_whole, 20)
 
 
 def test_a_read_served_before_its_index_is_applied_is_noticed(
@@ -112,7 +108,7 @@ def test_a_read_served_before_its_index_is_applied_is_noticed(
     monkeypatch.setattr(
         coord.node.log.reads.Reads, "ready", lambda self, _applied: ready(self, LogIndex(1 << 60))
     )
-    assert "real time" in _first_failure(_whole, 20)
+    _notices(_whole, 20, "real time")
 
 
 def test_a_client_that_says_not_done_when_it_cannot_know_is_noticed(
@@ -120,7 +116,7 @@ def test_a_client_that_says_not_done_when_it_cannot_know_is_noticed(
 ) -> None:
     never = property(lambda _: False)
     monkeypatch.setattr(coord.client.packets.Packet, "maybe_done", never)
-    assert "not done" in _first_failure(_whole, 20)
+    _notices(_whole, 20, "not done")
 
 
 def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
@@ -133,7 +129,7 @@ def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
         kept.ends_ms += ttl_ms
 
     monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", late)
-    assert "session" in _first_failure(run_seed, 500, first=9_000_190)
+    _notices(run_seed, 500, "session", first=9_000_190)
 
 
 def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
@@ -146,7 +142,7 @@ def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
         fall_behind(self, route, watches, first + 1)
 
     monkeypatch.setattr(streams, "_fall_behind", skip)
-    assert "reliable" in _first_failure(_whole, 20, first=4)
+    _notices(_whole, 30, "reliable")
 
 
 @pytest.mark.long
@@ -168,8 +164,8 @@ def test_commit_by_counting_entries_of_older_terms_is_noticed(
         return True
 
     monkeypatch.setattr(coord.raft.leader.Leader, "_maybe_commit", maybe_commit)
-    failure = _first_failure(lambda seed: run_raft_seed(seed, trickle=True), 1_500)
-    assert "leader completeness" in failure or "has committed" in failure
+    said = "leader completeness|has committed"
+    _notices(lambda seed: run_raft_seed(seed, trickle=True), 1_500, said)
 
 
 @pytest.mark.long
@@ -184,4 +180,4 @@ def test_reads_without_a_proof_of_leadership_are_noticed(
         return (self._index, askers) if askers else (0, [])
 
     monkeypatch.setattr(coord.raft.reads.ReadRounds, "take_proven", proven)
-    assert "real time" in _first_failure(_whole, 200)
+    _notices(_whole, 200, "real time")

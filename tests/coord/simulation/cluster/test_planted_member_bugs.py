@@ -3,7 +3,7 @@
 The worlds are drawn as in a campaign, but disks are lost and members change in all of them.
 """
 
-from collections.abc import Iterator
+import re
 from typing import Any
 
 import attrs
@@ -25,27 +25,28 @@ from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 from coord.wal.origin import Origin, read_origin, write_origin
+from tests.seeds import find_seed
 
 
-def _failures(seeds: int, **character: Any) -> Iterator[str]:
-    for seed in range(seeds):
-        luck = Schedule(seed).stream("plan")
-        swarm = attrs.evolve(draw_swarm(luck), fault_ms=4_000.0, snapshot_log_bytes=24 * 1024)
-        swarm = attrs.evolve(swarm, **character)
-        drift = (*swarm.drift, *[1.0] * swarm.machines)[: swarm.machines]
-        swarm = attrs.evolve(swarm, drift=drift)
-        try:
-            World(seed, swarm).run(draw_plan(luck, swarm))
-        except Violation as violation:
-            yield str(violation)
+def _failure(seed: int, character: dict[str, Any]) -> str:
+    luck = Schedule(seed).stream("plan")
+    swarm = attrs.evolve(draw_swarm(luck), fault_ms=4_000.0, snapshot_log_bytes=24 * 1024)
+    swarm = attrs.evolve(swarm, **character)
+    drift = (*swarm.drift, *[1.0] * swarm.machines)[: swarm.machines]
+    swarm = attrs.evolve(swarm, drift=drift)
+    try:
+        World(seed, swarm).run(draw_plan(luck, swarm))
+    except Violation as violation:
+        return str(violation)
+    return ""
 
 
 _WIPES: dict[str, Any] = {"nodes": 3, "spares": 0, "wipes": 1.5, "changes": 0.0}
 _CHANGES: dict[str, Any] = {"nodes": 3, "spares": 2, "wipes": 0.0, "changes": 3.0}
 
 
-def _is_noticed(word: str, seeds: int, character: dict[str, Any]) -> bool:
-    return any(word in failure for failure in _failures(seeds, **character))
+def _notices(said: str, seeds: int, character: dict[str, Any]) -> None:
+    find_seed(range(seeds), lambda seed: re.search(said, _failure(seed, character)))
 
 
 @pytest.fixture(autouse=True)
@@ -55,8 +56,8 @@ def _short_patience(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_nothing_is_noticed_where_nothing_is_planted() -> None:
-    assert list(_failures(2, **_WIPES)) == []
-    assert list(_failures(2, **_CHANGES)) == []
+    assert [_failure(seed, _WIPES) for seed in range(2)] == ["", ""]
+    assert [_failure(seed, _CHANGES) for seed in range(2)] == ["", ""]
 
 
 def test_an_empty_folder_that_starts_as_the_member_it_was_is_noticed(
@@ -74,7 +75,7 @@ def test_an_empty_folder_that_starts_as_the_member_it_was_is_noticed(
         return origin
 
     monkeypatch.setattr(coord.node.data_folder.folder, "take_folder", take)
-    assert _is_noticed("recovered", 10, _WIPES)
+    _notices("recovered", 10, _WIPES)
 
 
 def test_a_number_that_is_drawn_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,7 +86,7 @@ def test_a_number_that_is_drawn_twice_is_noticed(monkeypatch: pytest.MonkeyPatch
         self._tokens = 0
 
     monkeypatch.setattr(SimulatedDisk, "wipe", forget)
-    assert _is_noticed("recovered", 10, _WIPES)
+    _notices("recovered", 10, _WIPES)
 
 
 def test_a_cluster_made_by_a_majority_of_its_first_members_is_noticed(
@@ -101,7 +102,7 @@ def test_a_cluster_made_by_a_majority_of_its_first_members_is_noticed(
             self._begin(self._draw(1, 2**62), True, tuple(members), self._drawn.lineage)
 
     monkeypatch.setattr(Bootstrap, "_found", found)
-    assert _is_noticed("", 20, _WIPES)
+    _notices(".", 20, _WIPES)
 
 
 def test_a_removed_member_that_still_counts_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,7 +124,7 @@ def test_a_removed_member_that_still_counts_is_noticed(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(coord.raft.leader.Leader, "_follow_members", follow)
     monkeypatch.setattr(coord.raft.quorum, "commit_index", count_old)
-    assert _is_noticed("durable only on", 20, _CHANGES)
+    _notices("durable only on", 20, _CHANGES)
 
 
 def test_a_learner_that_counts_for_the_quorum_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,7 +134,7 @@ def test_a_learner_that_counts_for_the_quorum_is_noticed(monkeypatch: pytest.Mon
         return commit_index(Membership(all_nodes(members)), matches)
 
     monkeypatch.setattr(coord.raft.quorum, "commit_index", count_all)
-    assert _is_noticed("durable only on", 20, _CHANGES)
+    _notices("durable only on", 20, _CHANGES)
 
 
 def test_a_vote_for_who_has_not_caught_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,4 +142,4 @@ def test_a_vote_for_who_has_not_caught_up_is_noticed(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(coord.raft.leader, "is_caught_up", lambda *_: True)
     # Few new members take long enough to catch up, so many must join over a bad network.
     bad = {"changes": 8.0, "loss": 0.25, "delay_mean_ms": 25.0, "fault_ms": 8_000.0}
-    assert _is_noticed("has not caught up", 50, _CHANGES | bad)
+    _notices("has not caught up", 50, _CHANGES | bad)

@@ -8,6 +8,7 @@ from coord.simulation.cluster.campaign import run_seed
 from coord.store.compares import holds
 from coord.store.keyspace import Keyspace
 from coord.store.selection import Selection
+from tests.seeds import find_seed
 
 _undo_run = Keyspace._undo_run
 _add = Selection.add
@@ -78,7 +79,5 @@ def test_a_planted_fault_is_found_by_a_seed_that_passes_without_it(monkeypatch, 
     kind, message, target, planted = PLANTED[fault]
     with monkeypatch.context() as patches:
         patches.setattr(f"coord.{target}", planted)
-        seeds = (n for n in range(40) if re.search(message, run_seed(n, kind=kind).failure))
-        found = next(seeds, None)
-    assert found is not None
+        found = find_seed(range(40), lambda n: re.search(message, run_seed(n, kind=kind).failure))
     assert run_seed(found, kind=kind).failure == ""

@@ -22,9 +22,9 @@ from coord.workers.schedules import deadlines
 from coord.workers.schedules import plan as schedule_plan
 from coord.workers.schedules.edits import EditContext
 from coord.workers.worker.held_job import HeldJob
+from tests.seeds import find_seed
 
 pytestmark = pytest.mark.long
-_SEEDS = 1_000  # searched if the known seed of a mistake no longer finds it
 Plant = Callable[[pytest.MonkeyPatch], None]
 
 
@@ -134,38 +134,37 @@ def _any_run_meets_its_deadline(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(deadlines, "has_reached", always)
 
 
+MISTAKES = [
+    (_returned_jobs_stay_behind, {"gates"}, "(?s)without a reason.*closed by gate"),
+    (_prefetched_jobs_stay_behind, {"gates", "prefetch"}, "waits without a reason"),
+    (_parked_jobs_do_not_count, {"gates", "limits"}, r"gate \w+ stays shut without a reason"),
+    (_batch_ends_before_its_parked_jobs, {"gates", "limits"}, "of its batch behind"),
+    (_late_jobs_pass, {"gates", "delay"}, "was claimed while shut"),
+    (_admitted_jobs_leave_their_batch, {"gates", "limits"}, "without a reason"),
+    (_rate_binds_admissions, {"rates"}, "jobs started within"),
+    (_restart_needs_no_token, {"rates"}, "jobs started within"),
+    (_closed_queue_keeps_its_slots, {"limits", "pause"}, "(?s)without a reason.*is full"),
+    (_deployment_undoes_edits, {"schedules"}, "the schedule was changed to"),
+    (_edit_overwrites_a_deployment, {"schedules"}, "the schedule was changed to"),
+    (_order_is_only_a_limit, {"order"}, "is out of order"),
+    (_pause_is_not_explained, {"pause"}, "but is explained as"),
+    (_backfill_starts_all_at_once, {"schedules", "backfills"}, "overlaps"),
+    (_any_run_meets_its_deadline, {"schedules", "deadlines"}, "is not reported"),
+]
+
+
 @pytest.mark.parametrize(
-    ("plant", "known", "needs", "said"),
-    [
-        (_returned_jobs_stay_behind, 45, {"gates"}, "(?s)without a reason.*closed by gate"),
-        (_prefetched_jobs_stay_behind, 45, {"gates", "prefetch"}, "waits without a reason"),
-        (
-            _parked_jobs_do_not_count,
-            15,
-            {"gates", "limits"},
-            r"gate \w+ stays shut without a reason",
-        ),
-        (_batch_ends_before_its_parked_jobs, 94, {"gates", "limits"}, "of its batch behind"),
-        (_late_jobs_pass, 9, {"gates", "delay"}, "was claimed while shut"),
-        (_admitted_jobs_leave_their_batch, 11, {"gates", "limits"}, "without a reason"),
-        (_rate_binds_admissions, 4, {"rates"}, "jobs started within"),
-        (_restart_needs_no_token, 4, {"rates"}, "jobs started within"),
-        (_closed_queue_keeps_its_slots, 45, {"limits", "pause"}, "(?s)without a reason.*is full"),
-        (_deployment_undoes_edits, 24, {"schedules"}, "the schedule was changed to"),
-        (_edit_overwrites_a_deployment, 160, {"schedules"}, "the schedule was changed to"),
-        (_order_is_only_a_limit, 8, {"order"}, "is out of order"),
-        (_pause_is_not_explained, 2, {"pause"}, "but is explained as"),
-        (_backfill_starts_all_at_once, 1, {"schedules", "backfills"}, "overlaps"),
-        (_any_run_meets_its_deadline, 4, {"schedules", "deadlines"}, "is not reported"),
-    ],
+    ("plant", "needs", "said"), MISTAKES, ids=[each[0].__name__ for each in MISTAKES]
 )
 def test_a_planted_mistake_is_found(
-    monkeypatch: pytest.MonkeyPatch, plant: Plant, known: int, needs: set[str], said: str
+    monkeypatch: pytest.MonkeyPatch, plant: Plant, needs: set[str], said: str
 ) -> None:
+    def shows(seed: int) -> bool:
+        # Seeds without the features are skipped only to save time.
+        has_features = needs <= set(draw_plan(seed).features)
+        return has_features and bool(re.search(said, run_seed(seed).failure))
+
     plant(monkeypatch)
-    # Seeds without the features are skipped only to save time.
-    seeds = (seed for seed in (known, *range(_SEEDS)) if needs <= set(draw_plan(seed).features))
-    found = next((seed for seed in seeds if re.search(said, run_seed(seed).failure)), None)
-    assert found is not None
+    found = find_seed(range(1_000), shows)
     monkeypatch.undo()
     assert run_seed(found).failure == ""

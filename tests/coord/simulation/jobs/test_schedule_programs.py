@@ -11,6 +11,7 @@ from coord.workers.schedules import edits, firing, plan
 from coord.workers.schedules.firing import ScheduleSnapshot
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import Schedule, ScheduleState
+from tests.seeds import find_seed
 
 _SEEDS = range(4)
 _MORE_SEEDS = range(40)
@@ -31,8 +32,8 @@ def test_a_seed_gives_the_same_run_each_time() -> None:
     assert run_seed(3, (SCHEDULES,)).trace == run_seed(3, (SCHEDULES,)).trace
 
 
-def _finds(words: str) -> bool:
-    return any(words in run_seed(seed, (SCHEDULES,)).failure for seed in _MORE_SEEDS)
+def _finds(words: str) -> None:
+    find_seed(_MORE_SEEDS, lambda seed: words in run_seed(seed, (SCHEDULES,)).failure)
 
 
 @pytest.mark.long
@@ -43,7 +44,7 @@ def test_it_finds_steps_that_do_not_look_whether_the_state_is_as_it_was(
         return ()
 
     monkeypatch.setattr(firing, "unchanged", unguarded)
-    assert _finds("what was settled is so no more")
+    _finds("what was settled is so no more")
 
 
 @pytest.mark.long
@@ -57,4 +58,4 @@ def test_it_finds_edits_that_take_back_what_is_settled(monkeypatch: pytest.Monke
         )
 
     monkeypatch.setattr(edits, "after_edit", settled_by_the_editors_clock)
-    assert _finds("what was settled is so no more")
+    _finds("what was settled is so no more")

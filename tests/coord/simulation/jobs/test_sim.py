@@ -33,6 +33,7 @@ from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.worker import committer, settlement
+from tests.seeds import find_seed
 
 _SEEDS = (7, 10)  # quick ones
 
@@ -60,9 +61,9 @@ def test_a_seed_is_about_one_or_two_plays_and_about_those_asked_for() -> None:
     assert {part.name for seed in range(5) for part in parts_of(seed, ["jobs"])} == {"jobs"}
 
 
-def _is_found(said: str, name: str, seeds: int, first: int = 0) -> bool:
-    """Tell whether a seed shows a planted mistake so; others may show it in another way."""
-    return any(said in run_seed(seed, [name]).failure for seed in range(first, first + seeds))
+def _notices(said: str, name: str, seeds: int) -> int:
+    """Return a seed that shows a planted mistake so; others may show it in another way."""
+    return find_seed(range(seeds), lambda seed: said in run_seed(seed, [name]).failure)
 
 
 @pytest.mark.long
@@ -81,7 +82,7 @@ def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.M
     honest_supply = claim_waits.ClaimWaits._supply
     monkeypatch.setattr(claim_waits, "claiming", claim)
     monkeypatch.setattr(claim_waits.ClaimWaits, "_supply", supply)
-    assert _is_found("claimed while shut", "gated jobs", 8)
+    _notices("claimed while shut", "gated jobs", 8)
 
 
 def _cut_workers_off(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -108,14 +109,14 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(settlement, "end_held", end)
     monkeypatch.setattr(committer, "end_many", end_rows)
     _cut_workers_off(monkeypatch)
-    assert _is_found("Violation: revision", "jobs", 12, first=1)
+    _notices("Violation: revision", "jobs", 13)
 
 
 @pytest.mark.long
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     for counting in ("promise", "occupy"):
         monkeypatch.setattr(Usage, counting, lambda *_: None)
-    assert _is_found("one too many under", "limited jobs", 8)
+    _notices("one too many under", "limited jobs", 8)
 
 
 @pytest.mark.long
@@ -126,7 +127,7 @@ def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -
         honest(self, SkewedTimer(timer, 2_000))
 
     monkeypatch.setattr(DueChore, "__init__", hurry)
-    assert _is_found("in line at", "jobs", 8)
+    _notices("in line at", "jobs", 8)
 
 
 @pytest.mark.long
@@ -137,7 +138,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
         """Look when something happens only."""
 
     monkeypatch.setattr(WorkQueue, "call_at", forget)
-    assert _is_found("still wait", "limited jobs", 12)
+    _notices("still wait", "limited jobs", 12)
 
 
 @pytest.mark.long
@@ -154,7 +155,7 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
                 continue
 
     monkeypatch.setattr(coord.workers.jobs.enqueue, "enqueue", repeat)
-    assert _is_found("was made twice", "jobs", 20)
+    _notices("was made twice", "jobs", 20)
 
 
 @pytest.mark.long
@@ -183,6 +184,7 @@ async def _never(*_: object) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)  # few seeds lose a claim just after an enqueue
 @pytest.mark.parametrize(
     ("owner", "name", "mistake", "said"),
     [
@@ -192,6 +194,7 @@ async def _never(*_: object) -> None:
         (_Waker, "_until_ended", _never, "still wait"),
         (FlowKeys, "forgetting", lambda keys, **_: (), "has ended, and has left"),
     ],
+    ids=["steps", "fence", "notes", "waker", "keys"],
 )
 def test_a_mistake_in_durable_functions_is_noticed(
     monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str
@@ -199,7 +202,5 @@ def test_a_mistake_in_durable_functions_is_noticed(
     _cut_workers_off(monkeypatch)
     with monkeypatch.context() as planted:
         planted.setattr(owner, name, mistake)
-        tried = (45, *range(1, 30))  # few seeds lose a claim just after an enqueue; the first does
-        seeds = (it for it in tried if _is_found(said, "durable functions", 1, first=it))
-        found = next(seeds)
+        found = _notices(said, "durable functions", 60)
     assert run_seed(found, ["durable functions"]).failure == ""

@@ -5,6 +5,7 @@ The number of seeds is several times what the first finding took.
 
 import asyncio
 import contextlib
+import re
 from typing import Any
 
 import attrs
@@ -38,17 +39,18 @@ from coord.recipes.registry import Instance
 from coord.simulation.recipes import holders
 from coord.simulation.recipes.actor import Actor
 from coord.simulation.recipes.campaign import parts_named, run_seed
+from tests.seeds import find_seed
 
 
-def _first_failure(name: str, seeds: int, first: int = 0, without: str = "") -> str:
-    """Run some seeds of one part, without one of its programs, until one of them fails."""
+def _failure(seed: int, name: str, without: str = "") -> str:
+    """Run one part, without one of its programs."""
     (part,) = parts_named([name])
     programs = tuple(program for program in part.programs if program[0] != without)
-    for seed in range(first, first + seeds):
-        failure = run_seed(seed, (attrs.evolve(part, programs=programs),)).failure
-        if failure:
-            return failure
-    return ""
+    return run_seed(seed, (attrs.evolve(part, programs=programs),)).failure
+
+
+def _notices(said: str, name: str, seeds: int, without: str = "") -> None:
+    find_seed(range(seeds), lambda seed: re.search(said, _failure(seed, name, without)), name)
 
 
 def _nothing_to_compare(_: object) -> Compare:
@@ -67,12 +69,12 @@ def test_a_lock_that_does_not_wait_for_its_turn_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(coord.recipes.lock, "wait_in_line", _at_once)
-    assert "lock: Tenure" in _first_failure("lock", 10)
+    _notices("lock: Tenure", "lock", 10)
 
 
 def test_a_writer_beside_readers_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.rwlock, "wait_in_line", _at_once)
-    assert "rw: Tenure" in _first_failure("rw", 10)
+    _notices("rw: Tenure", "rw", 10)
 
 
 def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -83,7 +85,7 @@ def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
             return await super()._take(*args, **options)
 
     monkeypatch.setattr("coord.simulation.recipes.holders.Semaphore", Generous)
-    assert "sem: " in _first_failure("sem", 10)
+    _notices("sem: ", "sem", 10)
 
 
 async def _take_while_others_leave(actor: Actor, wanted: holders.Wanted, session: KeptLease) -> Any:
@@ -109,9 +111,9 @@ def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
 
     # With the usual mix of waits, hundreds of seeds can pass before one shows it.
     monkeypatch.setattr(holders, "_take", _take_while_others_leave)
-    assert not _first_failure(part, 1)
+    assert not _failure(0, part)
     monkeypatch.setattr(Holds, "_forget", forget)
-    assert "but it ended at" in _first_failure(part, 10)
+    _notices("but it ended at", part, 10)
 
 
 def test_locks_taken_together_in_any_order_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -121,7 +123,7 @@ def test_locks_taken_together_in_any_order_are_noticed(monkeypatch: pytest.Monke
             self._locks = [coord.recipes.lock.Lock(client, name, value) for name in names]
 
     monkeypatch.setattr("coord.simulation.recipes.holders.MultiLock", Unordered)
-    assert "liveness" in _first_failure("several", 20)
+    _notices("liveness", "several", 20)
 
 
 def test_a_barrier_that_lets_in_before_all_are_there_is_noticed(
@@ -132,7 +134,7 @@ def test_a_barrier_that_lets_in_before_all_are_there_is_noticed(
             super().__init__(client, name, participants - 1)
 
     monkeypatch.setattr("coord.simulation.recipes.double_barriers.DoubleBarrier", Hasty)
-    assert "but inside were" in _first_failure("meeting", 10)
+    _notices("but inside were", "meeting", 10)
 
 
 def test_an_office_taken_away_by_a_campaign_given_up_is_noticed(
@@ -144,7 +146,7 @@ def test_an_office_taken_away_by_a_campaign_given_up_is_noticed(
 
     monkeypatch.setattr(Holds, "keep", keep)
     # Latches keep their places: beside them there are too few campaigns that are given up.
-    assert "but it ended at" in _first_failure("office", 30, without="stand")
+    _notices("but it ended at", "office", 30, without="stand")
 
 
 @pytest.mark.long
@@ -158,12 +160,12 @@ def test_a_wait_that_may_miss_what_it_waits_for_is_noticed(
                     return
 
     monkeypatch.setattr(coord.recipes.parts.line, "until_gone", from_now)
-    assert "liveness" in _first_failure("lock", 35, first=25)  # one seed in six shows it
+    _notices("liveness", "lock", 60)  # one seed in six shows it
 
 
 def test_writes_without_the_guard_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Place, "guard", _nothing_to_compare)
-    assert "lock: " in _first_failure("lock", 20)
+    _notices("lock: ", "lock", 20)
 
 
 def test_a_session_believed_in_too_long_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -173,12 +175,12 @@ def test_a_session_believed_in_too_long_is_noticed(monkeypatch: pytest.MonkeyPat
         renewed(self, kept, sent_ms + 500.0, ttl_ms)
 
     monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", believe)
-    assert "session" in _first_failure("lock", 30)
+    _notices("session", "lock", 30)
 
 
 def test_a_completion_by_a_former_holder_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Claimed, "guard", _nothing_to_compare)
-    assert "queue: " in _first_failure("queue", 20)
+    _notices("queue: ", "queue", 20)
 
 
 @pytest.mark.long
@@ -193,7 +195,7 @@ def test_a_put_repeated_in_doubt_is_noticed(monkeypatch: pytest.MonkeyPatch) -> 
                 continue
 
     monkeypatch.setattr(Queue, "put", insist)
-    assert "queue: " in _first_failure("queue", 30)
+    _notices("queue: ", "queue", 30)
 
 
 @pytest.mark.long
@@ -202,13 +204,13 @@ def test_claims_nobody_knows_of_are_noticed(monkeypatch: pytest.MonkeyPatch) -> 
         return []
 
     monkeypatch.setattr(coord.recipes.parts.claims.Claimer, "_unnoticed", nothing)
-    assert "liveness" in _first_failure("queue", 40, first=35)  # one seed in four shows it
+    _notices("liveness", "queue", 75)  # one seed in four shows it
 
 
 @pytest.mark.long
 def test_taking_from_a_queue_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.gates.gate.SizeGate, "guard", _nothing_to_compare)
-    assert "gated queue: taken" in _first_failure("gated queue", 10)
+    _notices("gated queue: taken", "gated queue", 10)
 
 
 def test_a_gate_that_opens_too_soon_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -217,7 +219,7 @@ def test_a_gate_that_opens_too_soon_is_noticed(monkeypatch: pytest.MonkeyPatch) 
             super().__init__(client, name, items, target - 2)
 
     monkeypatch.setattr("coord.simulation.recipes.gates.SizeGate", Hasty)
-    assert "gate: " in _first_failure("size gate", 10)
+    _notices("gate: ", "size gate", 10)
 
 
 def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,13 +230,13 @@ def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(Versions, "replace", replace)
     monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
     monkeypatch.setattr("coord.simulation.recipes.builds.check_holders", _no_judgement)
-    assert "build: published more than once" in _first_failure("build", 10)
+    _notices("build: published more than once", "build", 10)
 
 
 def test_two_leaders_at_once_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
-    assert "its turn" in _first_failure("build", 10)
-    assert "its turn" in _first_failure("office", 10)
+    _notices("its turn", "build", 10)
+    _notices("its turn", "office", 10)
 
 
 def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -245,7 +247,7 @@ def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch
         await self._stop(items)
 
     monkeypatch.setattr(coord.recipes.partitioner.Partitioner, "_give_up", give_up)
-    assert "parts: Tenure" in _first_failure("division", 20)
+    _notices("parts: Tenure", "division", 20)
 
 
 def test_a_copy_that_skips_changes_is_noticed(
@@ -253,13 +255,12 @@ def test_a_copy_that_skips_changes_is_noticed(
 ) -> None:
     take = Listing.take
     monkeypatch.setattr(Listing, "take", lambda self, events: take(self, events[:1]))
-    failure = _first_failure("group", 10)
-    assert "group: Listing" in failure or "liveness" in failure
+    _notices("group: Listing|liveness", "group", 10)
 
 
 def test_passing_a_barrier_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.recipes.barrier, "until_gone", _at_once)
-    assert "while it was closed" in _first_failure("barrier", 5)
+    _notices("while it was closed", "barrier", 5)
 
 
 def test_a_list_of_instances_that_keeps_those_who_left_is_noticed(
@@ -271,8 +272,7 @@ def test_a_list_of_instances_that_keeps_those_who_left_is_noticed(
         take(self, [event for event in events if event.kv.version])
 
     monkeypatch.setattr(Listing, "take", keep)
-    failure = _first_failure("service", 5)
-    assert "registry: " in failure or "liveness" in failure
+    _notices("registry: |liveness", "service", 5)
 
 
 def test_turns_owed_to_those_who_stay_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -284,7 +284,7 @@ def test_turns_owed_to_those_who_stay_are_noticed(monkeypatch: pytest.MonkeyPatc
         return chosen
 
     monkeypatch.setattr(Balancer, "_next_by_weight", choose)
-    assert "balancer: " in _first_failure("service", 5)
+    _notices("balancer: ", "service", 5)
 
 
 def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
@@ -296,7 +296,7 @@ def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
         tell(self, key, ChangeKind.LEFT if what is ChangeKind.VANISHED else what, value, revision)
 
     monkeypatch.setattr(Monitor, "_dispatch", told)
-    assert "monitor: got" in _first_failure("monitor", 10)
+    _notices("monitor: got", "monitor", 10)
 
 
 def test_a_bad_setting_that_replaces_a_good_one_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -306,7 +306,7 @@ def test_a_bad_setting_that_replaces_a_good_one_is_noticed(monkeypatch: pytest.M
         return -1 if raw == b"many" else parse(raw, *how)
 
     monkeypatch.setattr(coord.recipes.config, "parse", forgive)
-    assert "settings: " in _first_failure("settings", 5)
+    _notices("settings: ", "settings", 5)
 
 
 def test_a_report_lost_behind_the_one_before_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -317,4 +317,4 @@ def test_a_report_lost_behind_the_one_before_is_noticed(monkeypatch: pytest.Monk
             self._unsent.pop(key, None)
 
     monkeypatch.setattr(Reporter, "_send", send)
-    assert "liveness" in _first_failure("progress", 5)
+    _notices("liveness", "progress", 5)

@@ -1,0 +1,51 @@
+"""The search for a seed that shows a planted bug.
+
+seeds.json has the seed that each search last found, which is tried first. If a change has made
+that seed's run take another course, the search goes on, which costs time but fails no test.
+--record-costs writes the file anew.
+"""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+SEEDS = Path(__file__).with_name("seeds.json")
+found = {}
+"""What the searches of the running test have found, for the recorder."""
+
+
+def read_seeds():
+    """Return the recorded seeds, by test and by the name of its search."""
+    return json.loads(SEEDS.read_text())
+
+
+def write_seeds(measured):
+    """Replace the seeds of the files whose tests are in `measured`, and drop deleted files."""
+    files = {_file_of(test) for test in measured}
+    kept = {test: each for test, each in read_seeds().items() if _file_of(test) not in files}
+    lines = [
+        f" {json.dumps(test)}: {json.dumps(each, sort_keys=True)}"
+        for test, each in sorted((kept | measured).items())
+        if each and (SEEDS.parents[1] / _file_of(test)).is_file()
+    ]
+    SEEDS.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+def _file_of(test):
+    return test.partition("::")[0]
+
+
+def find_seed(seeds, shows, name="seed"):
+    """Return one of `seeds` for which `shows` is true, or else fail the test.
+
+    A test with several searches gives each a `name`.
+    """
+    test = os.environ["PYTEST_CURRENT_TEST"].rpartition(" ")[0]
+    known = read_seeds().get(test, {}).get(name)
+    for seed in sorted(seeds, key=lambda each: each != known):
+        if shows(seed):
+            found[name] = seed
+            return seed
+    return pytest.fail(f"none of {len(seeds)} seeds shows the planted bug")
