@@ -9,24 +9,12 @@ from asyncio.subprocess import DEVNULL
 from pathlib import Path
 
 from coord import aio
-from coord.workers import (
-    App,
-    Collect,
-    ForEach,
-    Pipeline,
-    PipelineProgress,
-    PipelineStore,
-    Signal,
-    Stage,
-    StageState,
-    listed,
-    template,
-)
+from coord.workers import App, PipelineBuilder, PipelineProgress, PipelineStore, Signal, StageState
 
 HERE, SPACE = Path(__file__), "examples/batch/"
 COORD = (sys.executable, "-m", "coord.cli")
 WORKER = (*COORD, "worker", "start", "-A", f"{HERE.stem}:app", "-c", "2", "--space", SPACE)
-app = App(space=SPACE)
+app = App(strict=True, space=SPACE)
 
 
 @app.job
@@ -49,16 +37,12 @@ def publish(total: int) -> str:
     return f"published {total}"
 
 
-BATCH = Pipeline(
-    "letters",
-    (
-        Stage("find", listed(find.call("in"))),
-        Stage("count", for_each=ForEach("find", template(count), "file")),
-        Stage("add", collect=Collect(("count",), template(add), "counts")),
-        Stage("publish", for_each=ForEach("add", template(publish), "total"), gate=Signal("go")),
-    ),
-    fail_fast=False,
-)
+letters = PipelineBuilder("letters")
+files = letters.stage(find)("in")
+counts = letters.stage(count)(files.each())
+total = letters.stage(add)(counts.results())
+letters.stage(publish, gate=Signal("go"))(total.result())
+BATCH = letters.build()
 
 
 async def main() -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from coord.workers import App, AsyncFlow, Done, Flow, JobFailed, Kit, NoRetry, Unique
 
-app = App()
+app = App(strict=True)
 
 
 # --- the outside world: plain functions, which become steps ---------------------------------------

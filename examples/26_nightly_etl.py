@@ -14,21 +14,9 @@ from datetime import UTC, date, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from coord.workers import (
-    App,
-    Collect,
-    Context,
-    Drained,
-    ForEach,
-    Kit,
-    Pipeline,
-    RunTime,
-    Stage,
-    listed,
-    template,
-)
+from coord.workers import App, Context, Drained, Kit, PipelineBuilder, RunTime
 
-app = App()
+app = App(strict=True)
 
 
 @app.job(queue="uploads")
@@ -57,18 +45,18 @@ def publish(ctx: Context, sums: list[int]) -> None:
     Path(f"{ctx.run.day}.report").write_text(f"{sum(sums)} sold")
 
 
-nightly = Pipeline(
-    "sales",
-    (
-        Stage("extract", listed(find_files.call()), gate=Drained("uploads")),
-        Stage("transform", for_each=ForEach("extract", template(add_up), "file")),
-        Stage(
-            "load",
-            collect=Collect(("transform",), template(publish), "sums"),
-            gate=RunTime("06:00"),
-        ),
-    ),
-    fail_fast=False,  # a bad file does not stop the others
+night = PipelineBuilder("sales")
+files = night.stage(find_files, "extract", gate=Drained("uploads"))()
+sums = night.stage(add_up, "transform")(files.each())
+night.stage(publish, "load", gate=RunTime("06:00"))(sums.results())
+
+app.periodic(
+    "30 0 * * *",
+    night.build(),
+    name="nightly",
+    zone="Europe/Berlin",
+    params={"pattern": "*.csv"},
+    finish_by="07:00",
 )
 
 
@@ -77,14 +65,6 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), pager() as url:
         app.webhook(url, "deadline.missed")
         with Kit(app, start="2026-04-02T00:00:00+02:00") as kit:
-            app.schedule(
-                "nightly",
-                "30 0 * * *",
-                nightly,
-                zone="Europe/Berlin",
-                params={"pattern": "*.csv"},
-                finish_by="07:00",
-            )
             late_night(kit)
             failed_night(kit)
             last_week(kit)

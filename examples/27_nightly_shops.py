@@ -15,8 +15,10 @@ from coord.workers import (
     AllOf,
     AnyOf,
     App,
+    Call,
     Context,
     Kit,
+    Pipeline,
     PipelineBuilder,
     RunDone,
     RunTime,
@@ -24,7 +26,7 @@ from coord.workers import (
 )
 
 SHOPS = ("north", "south", "west")
-app = App()
+app = App(strict=True)
 
 
 def write(name: str, value: object) -> None:
@@ -90,8 +92,8 @@ def send(invoice: str) -> None:
         sent.write(f"{invoice}\n")
 
 
-def declare() -> None:
-    """Set the schedules; a program does that at each start."""
+def schedules() -> list[tuple[str, str, Pipeline | Call[None]]]:
+    """Return the name, the cron line and the work of each schedule."""
     load = PipelineBuilder("load")
     uploaded = AnyOf((AllOf(tuple(map(Signal, SHOPS))), RunTime("06:00")))
     sales = load.calls("parse", map(parse.call, SHOPS), gate=uploaded)
@@ -109,14 +111,17 @@ def declare() -> None:
     )
     monthly.stage(send)(invoices.each_result())
 
-    for name, line, work in (
+    return [
         ("load", "0 1 * * *", load.build()),
         ("orders", "0 8-18 * * MON-FRI", load_orders.call()),
         ("report", "0 7 * * *", daily.build()),
         ("balance", "30 7 * * *", balance.build()),
         ("invoices", "0 8 1 * *", monthly.build()),
-    ):
-        app.schedule(name, line, work, zone="Europe/Berlin", overlap="queue_all")
+    ]
+
+
+for name, line, work in schedules():
+    app.periodic(line, work, name=name, zone="Europe/Berlin", overlap="queue_all")
 
 
 def main() -> None:
@@ -127,7 +132,6 @@ def main() -> None:
         contextlib.chdir(folder),
         Kit(app, start=start.isoformat()) as kit,
     ):
-        declare()
         for night, south in ((date(2026, 3, 31), "20"), (date(2026, 4, 1), "twenty")):
             for shop, text in zip(SHOPS, ("1 2", south, "300"), strict=True):
                 kit.advance(hours=7)

@@ -21,7 +21,7 @@ from docs.site.reference import reference_pages
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENTS = "docs/README.md"
-ESSENTIALS = "docs/essentials.md"
+GUIDE = "docs/guide/README.md"
 API = "docs/api/README.md"
 COMMANDS = "docs/commands"
 MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
@@ -67,7 +67,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for path, markdown in pages.items():
         _add_page(files, config, path, markdown)
     files.append(File.generated(config, "mermaid.js", abs_src_path=str(MERMAID)))
-    files.append(File.generated(config, "llms.txt", content=_with_site_links(files, ESSENTIALS)))
+    chapters = (_resolve(GUIDE, target) for _, target in _ROW.findall(pages[GUIDE]))
+    guide = "\n".join(_with_site_links(files, path) for path in (GUIDE, *chapters))
+    files.append(File.generated(config, "llms.txt", content=guide))
     return files
 
 

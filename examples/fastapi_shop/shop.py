@@ -29,7 +29,7 @@ trace.set_tracer_provider(TracerProvider())
 trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(spans))
 
 engine = create_engine(f"sqlite:///{Path(__file__).with_name('shop.db')}")
-jobs = App(space="fastapi-shop/", hooks=[OpenTelemetry()])
+jobs = App(strict=True, space="fastapi-shop/", hooks=[OpenTelemetry()])
 outbox = Outbox(jobs)
 relay = Relay(outbox, engine)
 

@@ -2,7 +2,7 @@
 
 from coord.workers import App, Flow
 
-app = App()
+app = App(strict=True)
 
 
 @app.job(name="total")

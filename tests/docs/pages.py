@@ -7,10 +7,14 @@ from pathlib import Path
 import attrs
 
 ROOT = Path(__file__).resolve().parents[2]
-ESSENTIALS = ROOT / "docs/essentials.md"
-TUTORIALS = [ROOT / "README.md", ESSENTIALS, *sorted(ROOT.glob("docs/tutorials/*.md"))]
+GUIDE = ROOT / "docs/guide"
+CHAPTERS = [GUIDE / f"{name}.md" for name in ("jobs", "pipelines", "durable-functions")]
+"""The chapters in which the reader writes and runs an application."""
+TUTORIALS = [ROOT / "README.md", ROOT / "docs/recipes/tutorial.md", *CHAPTERS, GUIDE / "testing.md"]
+_EXCERPT = re.compile(r"^<!-- from (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _BLOCK = re.compile(
-    r"^(?P<excuse> *<!-- not run: [^\n]+ -->\n)? *```(?P<language>\w*)\n(?P<text>.*?)^ *```$",
+    r"^(?P<excuse> *<!-- (?:not run:|from) [^\n]+ -->\n)?"
+    r" *```(?P<language>\w*)\n(?P<text>.*?)^ *```$",
     re.MULTILINE | re.DOTALL,
 )
 
@@ -25,7 +29,7 @@ class Block:
 
 
 def blocks(markdown: str) -> list[Block]:
-    """Return all blocks but those after a comment `<!-- not run: REASON -->`."""
+    """Return all blocks but excerpts, and those after a comment `<!-- not run: REASON -->`."""
     return [
         Block(
             found["language"],
@@ -35,3 +39,14 @@ def blocks(markdown: str) -> list[Block]:
         for found in _BLOCK.finditer(markdown)
         if not found["excuse"]
     ]
+
+
+def excerpts(markdown: str) -> list[tuple[str, str]]:
+    """Return the file and the text of each block after a comment `<!-- from FILE -->`."""
+    return _EXCERPT.findall(markdown)
+
+
+def shows(text: str, whole: str) -> bool:
+    """Tell whether `text` is all of `whole`, where `...` stands for anything."""
+    pattern = ".*".join(map(re.escape, re.split(r"^\.{3}\n|\.{3}", text, flags=re.MULTILINE)))
+    return re.fullmatch(pattern, whole, re.DOTALL) is not None

@@ -19,7 +19,7 @@ from pathlib import Path
 import httpx
 
 from coord.testing.local_cluster import wait_for
-from tests.docs.pages import blocks
+from tests.docs.pages import blocks, shows
 
 _PROMPT = "-- ready --\n"
 _CONSOLE = "127.0.0.1:7480"
@@ -67,10 +67,13 @@ class Terminal:
             elif block.language == "sh":
                 output = self.run(block.text)
             elif block.language == "text":
-                pattern = ".*".join(
-                    map(re.escape, re.split(r"^\.{3}\n|\.{3}", block.text, flags=re.M))
-                )
-                assert re.fullmatch(pattern, output, re.DOTALL), f"line {block.line}:\n{output}"
+                assert shows(block.text, output), f"line {block.line}:\n{output}"
+
+    def save_files(self, markdown: str) -> None:
+        """Save the files of a page, without running its commands."""
+        for block in blocks(markdown):
+            if block.language in ("python", "toml"):
+                self._save(block.text)
 
     def press_control_c(self) -> None:
         """End `coord dev`, if that runs; it must succeed."""

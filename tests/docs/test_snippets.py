@@ -37,7 +37,7 @@ DOCS = ROOT / "docs"
 UNCLAIMED = {
     path.relative_to(DOCS).as_posix()
     for path in DOCS.rglob("*.md")
-    if path not in TUTORIALS and "```python" in path.read_text()
+    if path not in TUTORIALS and any(it.language == "python" for it in blocks(path.read_text()))
 }
 
 
@@ -151,24 +151,19 @@ async def test_the_custom_chore_counts_rooms(page, monkeypatch):
 def test_the_durable_functions_work_as_shown(page, monkeypatch):
     payments = SimpleNamespace(CardDeclined=ValueError, Paid=Paid, Pending=date)
     monkeypatch.setitem(sys.modules, "payments", payments)
-    given = steps(charge=Paid(), book_flight=Paid(), book_hotel=Paid(), ship="shipped", bill=1)
-    given |= steps(refund=None, cancel_flight=None, cancel_hotel=None, escalate=None)
-    page.given(**given, **steps(list_files=["a", "bc"], is_paid=True))
+    given = steps(charge=Paid(), ship="shipped", bill=1, escalate=None, send_receipt=None)
     shown = page.run()
-    page.given(**given, parse=job(shown.app, "parse", lambda path: len(path)))
-    assert shown.handle.result() == "shipped"
-    assert shown.nightly.enqueue(date(2026, 1, 1)).result() == 3
-    subscription = shown.subscription.enqueue("ann")
-    assert shown.pay.enqueue(1).result() is None
-    assert shown.trip.enqueue("ann").result() is None
+    page.given(**given)
+    subscription, delivery = shown.subscription.enqueue("ann"), shown.deliver.enqueue(1)
+    delivery.signal("packed")
+    assert (shown.pay.enqueue(1).result(), delivery.result()) == (None, "shipped")
     approval = shown.approve.enqueue(1)
     page.kit.advance(days=3)
     assert approval.result() is None
     assert subscription.status().state is State.LATER
-    page.run_tests()
 
 
-@runs("jobs/durable-older-forms.md")
+@runs("reference/older-forms.md")
 def test_the_older_loop_adds_up(page):
     page.given(**steps(bill=2))
     subscription = page.run().subscription.enqueue("ann")

@@ -1,11 +1,11 @@
-"""The README and the tutorials work word for word."""
+"""The README, the guide and the tutorial of recipes work word for word."""
 
 from pathlib import Path
 
 import httpx
 import pytest
 
-from tests.docs.pages import ESSENTIALS, TUTORIALS
+from tests.docs.pages import CHAPTERS, GUIDE, TUTORIALS
 from tests.docs.terminal import terminal
 
 pytestmark = pytest.mark.integration
@@ -15,17 +15,17 @@ pytestmark = pytest.mark.integration
 def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
     steps, _, clean_up = page.read_text().partition("## Clean up")
     with terminal(tmp_path) as shell:
+        if page.parent == GUIDE:
+            shell.follow((GUIDE / "README.md").read_text())
+        if page.stem == "testing":
+            for chapter in CHAPTERS:
+                shell.save_files(chapter.read_text())
         shell.follow(steps)
         if "## Look at it in the console" in steps:
-            assert (
-                "fulfil" in httpx.get(f"{shell.wait_for_console()}/api/jobs", trust_env=False).text
-            )
+            jobs = httpx.get(f"{shell.wait_for_console()}/api/jobs?state=dead", trust_env=False)
+            assert "bad address" in jobs.text
         shell.press_control_c()
         shell.follow(clean_up)
-
-
-def test_the_one_page_stays_short() -> None:
-    assert len(ESSENTIALS.read_text().split()) <= 1500
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,12 @@ def release(monkeypatch, tmp_path):
     sys.modules.pop("27_nightly_shops", None)
 
 
+def declare(shops):
+    """Store the schedules without a worker."""
+    for name, line, work in shops.schedules():
+        shops.app.schedule(name, line, work, zone="Europe/Berlin", overlap="queue_all")
+
+
 def at(day, hour):
     return datetime.combine(day, time(hour), BERLIN)
 
@@ -70,12 +76,11 @@ def test_sixty_nights_give_what_a_plain_loop_gives(release) -> None:  # noqa: C9
             sales[night, shop] = luck.randrange(100)
             shops.upload.enqueue(shop, night, str(sales[night, shop]))
 
-        shops.declare()
         kit.advance(minutes=20)  # the first hour of orders
         for number, night in enumerate(nights):
             if number == 30:  # a release, whose jobs have other options
                 shops.parse = shops.parse.options(hard_limit=3600)
-                shops.declare()
+                declare(shops)
             if luck.random() < 0.2:
                 kit.fail_next(luck.choice((shops.load_orders, shops.report)).name, OSError(), 5)
             if night == date(2026, 4, 1):
@@ -131,7 +136,7 @@ def test_three_nights_on_real_workers_that_are_killed(release, environment, monk
         wait_for(Path(name).exists, 150, lambda: f"no {name}")
 
     try:
-        shops.declare()
+        declare(shops)
         for name in ("load", "orders", "report", "balance", "invoices"):
             app.schedules.pause(name)  # the present stays out of it
         for number, night in enumerate(nights):

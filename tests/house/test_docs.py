@@ -7,8 +7,10 @@ import click
 import pytest
 
 from coord import recipes
+from coord.cli.option_help import OlderOption, RenamedOption
+from coord.version import VERSION
 from coord.workers.jobs.states import TRANSITIONS
-from docs.site.commands import commands, help_sections
+from docs.site.commands import commands, help_sections, help_text
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
@@ -115,6 +117,39 @@ def test_every_link_to_a_heading_finds_it(project_files: list[str]) -> None:
         if ((page.parent / target).resolve() if target else page, anchor) not in headings
     ]
     assert dead == []
+
+
+def test_only_the_upgrade_pages_name_other_versions(project_files: list[str]) -> None:
+    major, minor, _ = VERSION.split(".")
+    earlier = "|".join(map(str, range(1, int(minor))))
+    # A figure says what it was measured with.
+    version = re.compile(
+        rf"(?<!Measured with coord )(?<![\w.]){major}\.(?:{earlier})\.\d\b(?!\.\d)"
+    )
+    assert version.search("since 0.1.0.")
+    named = [
+        f"{path}: {found}"
+        for path in project_files
+        if re.fullmatch(r"(README|ARCHITECTURE|SECURITY|(docs|examples)/.*)\.md", path)
+        and not re.fullmatch(r"docs/operations/(upgrading|earlier-upgrades)\.md", path)
+        for found in version.findall((ROOT / path).read_text())
+    ]
+    assert named == []
+
+
+def test_what_the_help_leaves_out_is_on_the_page_of_older_forms() -> None:
+    page = (ROOT / "docs" / "reference" / "older-forms.md").read_text()
+    older = {
+        (path, flag)
+        for path, command in COMMANDS.items()
+        for option in command.params
+        if isinstance(option, OlderOption | RenamedOption)
+        for flag in option.opts[isinstance(option, RenamedOption) :]
+    }
+    assert {("job submit", "--attempts"), ("serve", "--open-join")} <= older
+    for path, flag in older:
+        assert not re.search(rf"{flag}(?![\w-])", help_text(path, COMMANDS[path])), path
+        assert re.search(rf"`{flag}[` ]", page), flag
 
 
 def test_programs_on_pages_import_only_what_is_public(project_files: list[str]) -> None:

@@ -14,7 +14,7 @@ TASKS = {
     "default": {
         "BACKEND": "coord.django.Backend",
         "OPTIONS": {
-            "enqueue": "outbox",
+            "strict": True,
             "space": "django-shop/",
             "hooks": ["coord.integrations.opentelemetry.OpenTelemetry"],
         },
