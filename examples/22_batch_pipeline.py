@@ -41,7 +41,7 @@ letters = PipelineBuilder("letters")
 files = letters.stage(find)("in")
 counts = letters.stage(count)(files.each())
 total = letters.stage(add)(counts.results())
-letters.stage(publish, gate=Signal("go"))(total.result())
+letters.stage(publish, gate=Signal("go"))(total.each_result())
 BATCH = letters.build()
 
 

@@ -15,7 +15,7 @@ from msgspec import Meta
 
 from coord.workers import App, Context
 
-app = App()
+app = App(strict=True)
 
 
 # A push that is half an hour late does more harm than good.
