@@ -2,9 +2,8 @@
 
 In this folder, start a worker and the console, and import the spreadsheet there or by a command:
 
-    coord worker -A pushes:app
-    coord console -A pushes:app
-    coord schedule import pushes.csv -A pushes:app
+    coord dev -A pushes
+    coord schedule import pushes.csv -A pushes
     coord schedule day tomorrow --zone Europe/Berlin
 """
 

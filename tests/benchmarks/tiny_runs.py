@@ -81,6 +81,7 @@ RUNS = (
         "console_browser --jobs 10 --clients 2 --edits 1", '"edit heard": {"p50_ms": #',
         {"OPENED": 1}, BROWSER,
     ),
+    Run("console_days --schedules 20 --rows 5", "import of 5 rows: # s; processor # s"),
     Run("console_large history --ended 400", "the oldest job: # s; console # MB", needs=BROWSER),
     Run(
         "console_memory --minutes 1 --jobs 10 --jobs-per-s 2",

@@ -275,8 +275,9 @@ def _decoded_edit(value: bytes, revision: int) -> Settings | None:
 
 def _started(kv: KeyValue) -> Started | None:
     _, number, started = kv.key.rsplit(b"/", 2)
-    interval = _intervals.decode(kv.value)
-    return interval and Started(int(number, 16), started.decode(), kv.create_revision, interval)
+    if (interval := _intervals.decode(kv.value)) is None:
+        return None
+    return Started(int(number, 16), started.decode(), kv.create_revision, interval)
 
 
 def _line(entry: Entry, is_removed: bool) -> DueTime:

@@ -145,8 +145,7 @@ def _without_run(past: Past, due: int, then: Settings) -> tuple[Settings, Outcom
     state, now = past.state, past.versions[-1]
     assert then.schedule is not None
     if state.owed and now.schedule and is_owed(state, due):
-        is_held = now.schedule.paused
-        return now, "waiting", "for the end of the pause" if is_held else "for the previous run"
+        return now, "waiting", "for the previous run, or for the end of a pause"
     for gap in gaps_of(then.schedule.rule):
         if gap.covers(due):
             return then, "skipped" if gap.kind == "skip" else "paused", ""

@@ -1036,7 +1036,7 @@ class ScheduleStore:
         """Return what a CSV file would create and change, and its bad rows; nothing is changed.
 
         Args:
-            data: the file, with up to 20,000 rows.
+            data: the file, with up to 50,000 rows.
             zone: for new schedules whose rows name none.
             encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
             dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.

@@ -4,5 +4,6 @@ Schedules fire by these, and pipelines find out with them which runs they wait f
 
 rules, calendar   what a rule is
 times             its due times
+days              the days of a time zone, and the due times in them
 timeline          those of a schedule whose rule was edited
 """

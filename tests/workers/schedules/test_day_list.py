@@ -20,7 +20,7 @@ def kit():
         sent.append(text)
 
     with Kit(app, start="2027-03-01T00:00:00Z", check_failures=False) as entered:
-        entered.sent = sent
+        vars(entered).update(sent=sent)
         yield entered
 
 

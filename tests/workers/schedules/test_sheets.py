@@ -36,12 +36,12 @@ def kit():
         loud: bool = False,
         link: str | None = "",
         api_key: str = "",
-        extra: dict | None = None,
+        extra: dict[str, object] | None = None,
     ) -> None:
         sent.append(text)
 
     with Kit(app, start=START) as entered:
-        entered.sent, entered.push, entered.application = sent, push, app
+        vars(entered).update(sent=sent, push=push, application=app)
         yield entered
 
 
@@ -55,7 +55,7 @@ def stored(kit, name):
 
 
 def test_the_example_sends_what_its_spreadsheet_says():
-    with Kit(runpy.run_path(EXAMPLE / "pushes.py")["app"], start=START) as kit:
+    with Kit(runpy.run_path(str(EXAMPLE / "pushes.py"))["app"], start=START) as kit:
         kit.schedules.apply_plan(kit.schedules.plan_import((EXAMPLE / "pushes.csv").read_bytes()))
         planned = [each.text for each in kit.schedules.day().due_times]
         kit.advance(days=1)

@@ -18,7 +18,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import guess
 
 Separator: TypeAlias = Literal[",", ";"]
-ROWS_MAX = 20_000
+ROWS_MAX = 50_000  # as many as one action takes
 _TITLE_ROWS_MAX = 50
 _FORMULA = r"[=+\-@\uff1d\uff0b\uff0d\uff20]"  # with the full-width forms
 _NO_TEXT = re.compile(

@@ -169,7 +169,7 @@ def _tidied(column: str, cell: str, style: Style) -> str:
         return cell
     if _FAILED_FORMULA.fullmatch(cell):
         raise _invalid(f"{cell} is a failed formula; type ' before a text that begins with = + -")
-    if HIDDEN in cell:
+    if cell == HIDDEN:
         raise _invalid(f"{HIDDEN} stands for a value that this schedule does not have; enter it")
     if column in DATE_COLUMNS:
         return read_date(cell_text(cell), style.dates)
