@@ -7,12 +7,11 @@ that seed's run take another course, the search goes on, which costs time but fa
 
 import json
 import os
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
-import pytest
-
 SEEDS = Path(__file__).with_name("seeds.json")
-found = {}
+found: dict[str, int] = {}
 """What the searches of the running test have found, for the recorder."""
 
 
@@ -37,7 +36,7 @@ def _file_of(test):
     return test.partition("::")[0]
 
 
-def find_seed(seeds, shows, name="seed"):
+def find_seed(seeds: Sequence[int], shows: Callable[[int], object], name: str = "seed") -> int:
     """Return one of `seeds` for which `shows` is true, or else fail the test.
 
     A test with several searches gives each a `name`.
@@ -48,4 +47,4 @@ def find_seed(seeds, shows, name="seed"):
         if shows(seed):
             found[name] = seed
             return seed
-    return pytest.fail(f"none of {len(seeds)} seeds shows the planted bug")
+    raise AssertionError(f"none of {len(seeds)} seeds shows the planted bug")
