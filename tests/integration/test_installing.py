@@ -68,6 +68,18 @@ class Installed:
     def site_packages(self) -> Path:
         return Path(sysconfig.get_path("purelib", vars={"base": str(self.folder)}))
 
+    def files(self) -> dict[str, bytes | None]:
+        """Return what was installed, without the notes on how; None stands for a link."""
+        paths = [*self.site_packages.rglob("*"), self.folder / "bin" / "coord"]
+        return {
+            str(path.relative_to(self.folder)): (
+                None if path.is_symlink() else path.read_bytes().replace(bytes(self.folder), b"")
+            )
+            for path in paths
+            if path.is_symlink() or path.is_file()
+            if path.suffix != ".pyc" and path.name not in ("RECORD", "direct_url.json")
+        }
+
     def command(self, *words: str) -> list[str]:
         return [str(self.folder / "bin" / words[0]), *words[1:]]
 
@@ -96,22 +108,28 @@ def _copied(folder: Path) -> Path:
     return folder
 
 
-@pytest.fixture(scope="module", params=["wheel", "sdist", "git"])
-def installed(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Installed:
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return _copied(tmp_path_factory.mktemp("source"))
+
+
+@pytest.fixture(scope="module")
+def installed(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Installed:
+    return _install("wheel", source, tmp_path_factory.mktemp("environment"))
+
+
+def _install(way: str, source: Path, folder: Path, *more: str) -> Installed:
     """Install coord one way, with nothing fetched from anywhere."""
-    source = _copied(tmp_path_factory.mktemp("source"))
     what = f"git+file://{source}"
-    if request.param != "git":
-        build = [sys.executable, "-m", "hatchling", "build", "-t", request.param]
+    if way != "git":
+        build = [sys.executable, "-m", "hatchling", "build", "-t", way, "-d", folder / "dist"]
         subprocess.run(build, cwd=source, check=True, capture_output=True)
-        (archive,) = (source / "dist").iterdir()
+        (archive,) = (folder / "dist").iterdir()
         what = str(archive)
-    made = Installed(tmp_path_factory.mktemp("environment"))
+    made = Installed(folder)
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", made.folder], check=True)
     (made.site_packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
-    options = ("--quiet", "--no-deps", "--no-build-isolation", "--ignore-installed")
+    options = ("--quiet", "--no-deps", "--no-build-isolation", "--ignore-installed", *more)
     python = str(made.folder / "bin" / "python")
     subprocess.run(
         [sys.executable, "-m", "pip", "--python", python, "install", *options, what], check=True
@@ -139,6 +157,15 @@ def test_one_package_is_installed_all_of_it_real_files(installed: Installed) -> 
     version = distribution("coord").version
     assert found == {"coord", "coord.pth", f"coord-{version}.dist-info"}
     assert [path for path in installed.site_packages.rglob("*") if path.is_symlink()] == []
+
+
+@pytest.mark.parametrize("way", ["sdist", "git"])
+def test_the_other_ways_install_the_same_files_as_the_wheel(
+    way: str, source: Path, installed: Installed, tmp_path: Path
+) -> None:
+    files, expected = _install(way, source, tmp_path, "--no-compile").files(), installed.files()
+    assert set(files) == set(expected)
+    assert [name for name in files if files[name] != expected[name]] == []
 
 
 def test_a_worker_and_a_program_run(installed: Installed, project: Path, endpoints: str) -> None:
