@@ -17,7 +17,7 @@ from tests.costs import Recorder, function_of, read_costs
 HERE = Path(__file__).parent
 BUDGET_S = 0.15
 GUARANTEE_BUDGET_S = 3.0
-COSTLY_FILE_S = 5.0
+COSTLY_FILE_S = 15.0
 UNLISTED_SLOW_S = 3.0  # a guess for a test with one of these markers
 _SLOW = ("long", "foreign", "integration")
 # A skip for what no installation can give begins its reason so: root, Linux, IPv6.
