@@ -24,6 +24,7 @@ from coord.workers.console.api import (
     pipelines,
     queues,
     runs,
+    schedule_actions,
     schedules,
     session,
     sheets,
@@ -37,8 +38,9 @@ from coord.workers.console.request_guard import V1
 from coord.workers.console.responses import error_response, get, post
 
 _RESOURCES = (
-    enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, runs, calendar, gates,
-    queues, celery, workers, statistics, overview, activity, live, coordination, session, sheets,
+    enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
+    calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
+    session, sheets,
 )  # fmt: skip
 
 

@@ -8,6 +8,7 @@ from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.reconcile.merge import merge
 from coord.workers.schedules import gaps, stops, switches
@@ -24,7 +25,10 @@ from coord.workers.schedules.history import (
 )
 from coord.workers.schedules.kind import ScheduleKind
 from coord.workers.schedules.manual_runs import Day
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.owed import count_owed
+from coord.workers.schedules.schedule import Overlap, Schedule
+from coord.workers.schedules.stored_form import decode_state
+from coord.workers.timetable.times import count_dues
 
 ManyAction: TypeAlias = Literal["pause", "resume", "remove", "run", "skip"]
 LOG_IN_ERRORS = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
@@ -40,6 +44,7 @@ class Planned:
         revision: that of `before`; 0 for none.
         what: the kind of edit, for the history.
         warnings: what it would send, or not send, against the likely intention.
+        repeats: whether it would run again in a period that has had its run; see `next_period`.
         left: why it is left alone; "" if it is not.
         error: why it cannot be done; None if it can.
     """
@@ -52,6 +57,7 @@ class Planned:
     warnings: tuple[str, ...] = ()
     left: str = ""
     error: CoordError | None = None
+    repeats: bool = False
 
     @property
     def is_change(self) -> bool:
@@ -103,7 +109,8 @@ class Planner:
             new = replace(stops.with_stops_of(new, old), paused=old.paused or new.paused)
         new = await self.desk.as_stored(old, new, next_period=next_period)
         await self.desk.check_storable(old, new, warnings.append)
-        return evolve(plan, after=new, warnings=tuple(warnings))
+        repeats = bool(warnings and await self.desk.repeat(old, new))
+        return evolve(plan, after=new, warnings=tuple(warnings), repeats=repeats)
 
     async def act(
         self, plan: Planned, action: ManyAction, until: Day | None, *, is_alone: bool
@@ -120,7 +127,7 @@ class Planner:
                 if len({await self._selection(each) for each in pauses}) > 1:
                     alone = next((each for each in pauses if not each.edit.action), pauses[0])
                     return evolve(plan, left=f"{_did(alone, 'paused')}; resume it by itself")
-                return evolve(plan, after=stops.resumed(old, now))
+                return await self._waking(plan, old)
             case "skip":
                 due = switches.due_to_skip(old, None, now)
                 return evolve(plan, after=gaps.skipping(old, due, now))
@@ -202,7 +209,19 @@ class Planner:
             return evolve(plan, after=None, what="undo")
         after = await self.desk.without_repeat(plan.before, after) if next_period else after
         warnings = await self.desk.warnings(plan.before, after)
-        return evolve(plan, after=after, what="undo", warnings=tuple(warnings))
+        repeats = bool(warnings and await self.desk.repeat(plan.before, after))
+        return evolve(plan, after=after, what="undo", warnings=tuple(warnings), repeats=repeats)
+
+    async def _waking(self, plan: Planned, old: Schedule) -> Planned:
+        """Return the plan to resume a schedule, with a warning of what that starts at once."""
+        now, count = self.desk.timer.now_unix_ms(), 0
+        kv = only(await self.desk.client.get(self.desk.places.state(plan.name)))
+        if stops.is_paused(old, now) and kv and (state := decode_state(kv.value, old.rule)):
+            count = count_owed(state)
+            if old.overlap is Overlap.QUEUE_ALL:
+                count += count_dues(old.rule, state.settled_unix_ms, now)
+        warnings = (f"the due times that have waited run now: {count}",) if count else ()
+        return evolve(plan, after=stops.resumed(old, now), what="resume", warnings=warnings)
 
     async def _undo_pause(
         self, plan: Planned, history: Sequence[Version], at: int, present: Schedule, was: Schedule
@@ -212,7 +231,7 @@ class Planner:
             return plan
         others = [each for each in await self._pauses(history) if each != made]
         if not others:
-            return evolve(plan, after=stops.resumed(present, now), what="resume")
+            return await self._waking(plan, present)
         after = stops.with_pause_of(present, was, now)
         if others[-1].number > made.number or after == present:
             return evolve(plan, left=_did(others[-1], "paused"))

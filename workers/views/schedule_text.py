@@ -55,11 +55,20 @@ def rule_words(rule: Rule) -> str:
             span = (
                 span_text(rule.interval_ms) if is_exact else f"{seconds_text(rule.interval_ms)} s"
             )
-            after = f" from {iso(rule.anchor_unix_ms, rule.zone)}" if rule.anchor_unix_ms else ""
+            after = (
+                f" from {_time_words(rule.anchor_unix_ms, rule.zone)}"
+                if rule.anchor_unix_ms
+                else ""
+            )
             words = f"Every {span}{after}"
         case Once():
-            words = f"Once, at {iso(rule.at_unix_ms, rule.zone)}"
+            words = f"Once, at {_time_words(rule.at_unix_ms, rule.zone)}"
     return f"{words}, {rule.zone}" + _days_text(rule)
+
+
+def _time_words(unix_ms: int, zone: str) -> str:
+    day, _, rest = iso(unix_ms, zone).partition("T")
+    return f"{rest[:8].removesuffix(':00')} on {day}"
 
 
 def _days_text(rule: Rule) -> str:
@@ -188,7 +197,7 @@ def changes(
     """Yield the differences between two versions, by field; with `redact`, without secrets."""
     if before is None or after is None:
         return
-    yield from _gap_changes(before.rule, after.rule)
+    yield from gap_changes(before.rule, after.rule)
     old, new = _fields(before), _fields(after)
     was, now = (redacted(each, full=True) if redact else each for each in (old, new))
     for field in new | old:
@@ -198,7 +207,7 @@ def changes(
             yield described(f"{field}: {' -> '.join(sides)}")
 
 
-def _gap_changes(before: Rule, after: Rule) -> Iterator[str]:
+def gap_changes(before: Rule, after: Rule) -> Iterator[str]:
     """Yield the gaps that differ, but not old ones that were only cleared away."""
     old, new = gaps_of(before), gaps_of(after)
     added = [each for each in new if each not in old]

@@ -5,12 +5,13 @@ from typing import get_args
 import click
 
 from coord.cli.jobs.redraw import shown, watch_option
-from coord.cli.jobs.schedule_acts import expire, pause, remove, resume, skip, undo
+from coord.cli.jobs.schedule_acts import expire, pause, remove, resume, skip, stop_runs_
 from coord.cli.jobs.schedule_day import day
 from coord.cli.jobs.schedule_runs import backfill, intervals, mark_done, run, runs, signal
 from coord.cli.jobs.schedule_set import set_
 from coord.cli.jobs.schedule_sheets import edit, export, import_
 from coord.cli.jobs.schedule_store import search_options, with_schedules
+from coord.cli.jobs.schedule_undo import actions, removed, undo
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
 from coord.workers.reconcile.plan import Drift
@@ -44,7 +45,19 @@ def schedule() -> None:
 
 
 _ABOUT_RUNS = (run, runs, intervals, backfill, signal, mark_done)
-for _each in (set_, pause, resume, skip, *_ABOUT_RUNS, remove, undo, expire):
+for _each in (
+    set_,
+    pause,
+    resume,
+    skip,
+    stop_runs_,
+    *_ABOUT_RUNS,
+    remove,
+    removed,
+    undo,
+    actions,
+    expire,
+):
     schedule.add_command(_each)
 
 for _each in (day, edit, export, import_):

@@ -1,4 +1,4 @@
-"""Connects schedule commands to the cluster and to their job space."""
+"""Connects schedule commands to the cluster and to their job space, and has what they share."""
 
 import functools
 from collections.abc import Callable, Coroutine
@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from coord.cli.jobs.application import job_space, named_app
+from coord.cli.output import Format, print_json, print_table
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
@@ -15,6 +16,9 @@ from coord.workers.schedules.listing import Search
 from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
+STOP_RUNS = click.option(
+    "--stop-runs", is_flag=True, help="Also cancel the unended runs of what is paused or removed."
+)
 
 
 def with_schedules(command: Command) -> Callable[..., int]:
@@ -56,3 +60,18 @@ def signed(command: Callable[..., Any]) -> Callable[..., Any]:
         return command(*args, by=by or this_person(), **kwargs)
 
     return by(why(with_name))
+
+
+def warn(text: str) -> None:
+    """Print a warning on the standard error."""
+    click.echo(f"warning: {text}", err=True)
+
+
+def print_edit(form: Format, name: str, revision: int, what: str) -> None:
+    """Print that a schedule was changed."""
+    if form is Format.JSON:
+        print_json({"name": name, "revision": revision})
+    elif form is Format.TABLE:
+        print_table(("name", "what", "revision"), [(name, what, revision)])
+    else:
+        click.echo(f"{name} {what}")

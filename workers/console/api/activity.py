@@ -12,6 +12,8 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.jobs.activity import Activity
+from coord.workers.schedules.action_records import find_action
+from coord.workers.schedules.history import pauses_in_force
 
 PAGE_RECORDS = 100
 MARKS_MAX = 200
@@ -46,7 +48,7 @@ async def list_activity(
             if len(records) == limit:
                 return {"records": records, "after": records[-1]["id"]}
             is_last = each.count == 1 and not subjects & changed_later
-            undo = await _undo(console_of(request), each) if is_last else None
+            undo = await _undo(console_of(request), each) if is_last or each.action_id else None
             records.append(msgspec.structs.asdict(each) | {"id": record_id, "undo": undo})
         changed_later |= subjects
     return {"records": records, "after": ""}
@@ -78,14 +80,36 @@ async def _undo(console: Console, record: Activity) -> Offer | None:
         signal = record.detail.partition("; ")[0]
         body = {"signal": signal, "withdraw": True}
         return Offer("Withdraw", f"{path}/signal", body, f"Withdraw {signal} from {subject}?")
+    if record.action_id:
+        return await _undo_action(console, record)
     if record.kind == "schedule" and record.action in ("set", "pause", "resume", "remove"):
-        versions = await console.schedules.history(record.names[0])
-        # A program may have edited it since, without a record.
-        if len(versions) > 1 and versions[-1].edit.at_unix_ms <= record.unix_ms:
-            before, last = versions[-2:]
-            body = {"to": before.number, "revision": last.revision if last.edit.schedule else 0}
-            question = f"Undo the last edit of {subject} ({record.action} by {record.by})?"
-            return Offer("Undo", f"{path}/undo", body, question)
+        return await _undo_edit(console, record, path)
     if opposite := _OPPOSITES.get((record.kind, record.action)):
         return Offer("Undo", f"{path}/{opposite}", question=f"{opposite.title()} {subject}?")
     return None
+
+
+async def _undo_action(console: Console, record: Activity) -> Offer | None:
+    action = await find_action(console.jobs.client, console.schedules.places, record.action_id)
+    if action is None or action.undone_by:
+        return None
+    subject = f"schedule {record.names[0]}" if record.count == 1 else f"{record.count} schedules"
+    question = f"Undo the {record.action} of {subject} by {record.by}?"
+    return Offer("Undo", f"/api/v1/schedule-actions/{action.id}/undo", question=question)
+
+
+async def _undo_edit(console: Console, record: Activity, path: str) -> Offer | None:
+    versions = await console.schedules.history(name := record.names[0])
+    # A program may have edited it since, without a record.
+    if not versions[1:] or versions[-1].edit.at_unix_ms > record.unix_ms:
+        return None
+    before, last = versions[-2:]
+    body = {"revision": last.revision if last.edit.schedule else 0}
+    if record.action == "pause":  # only resuming ends it, and an earlier pause must stay
+        if pauses_in_force(versions, console.schedules.timer.now_unix_ms()) != [last]:
+            return None
+        return Offer("Resume", f"{path}/resume", body, f"Resume schedule {name}?")
+    if last.edit.what != "resume":
+        body["to"] = before.number
+    question = f"Undo the last edit of schedule {name} ({record.action} by {record.by})?"
+    return Offer("Undo", f"{path}/undo", body, question)

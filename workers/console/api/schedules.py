@@ -5,7 +5,7 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from itertools import islice
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from starlette.requests import Request
 
 from coord.aliases import from_data
-from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.errors import ErrorCode, Misuse, Refused
 from coord.workers.app import json_form
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.shapes import shape_of
@@ -28,13 +28,11 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.responses import (
-    Failure,
     catalog_of,
     rounding_warnings,
 )
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.run_info import RunStatus
@@ -42,10 +40,15 @@ from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.edits import there
 from coord.workers.schedules.gaps import copy_of
-from coord.workers.schedules.history import version_before
+from coord.workers.schedules.history import (
+    last_schedule,
+    pauses_in_force,
+    settings_versions,
+    version_before,
+)
 from coord.workers.schedules.listing import PAGE_SCHEDULES, SortBy
 from coord.workers.schedules.message import details_of, text_of
-from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
+from coord.workers.schedules.schedule import CatchUp, Edit, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
     checked_settings,
@@ -53,6 +56,7 @@ from coord.workers.schedules.settings import (
     with_entries,
     with_settings,
 )
+from coord.workers.schedules.stops import with_stops_of
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
 from coord.workers.timetable.days import due_days, month_of
 from coord.workers.timetable.times import dues, iso
@@ -62,6 +66,7 @@ from coord.workers.views.run_text import record_json
 from coord.workers.views.schedule_text import (
     as_json,
     changes,
+    gap_changes,
     rule_text,
     rule_words,
     version_json,
@@ -70,9 +75,7 @@ from coord.workers.views.schedule_text import (
 
 NEXT_TIMES = 10
 PAGE_SCHEDULES_MAX = 100
-NAMES_MAX = 1_000
 Name = Annotated[str, msgspec.Meta(description="The name of a schedule.", examples=["nightly"])]
-ManyAction = Literal["pause", "resume", "remove", "run", "skip"]
 RUN = {
     **{"id": str, "due": datetime, "due_text": str, "state": RunStatus, "error": str},
     **{"number": int, "cause": str, "fired_unix_ms": int, "ended_unix_ms": int},
@@ -86,19 +89,22 @@ _ROW = {
     **{"text": str, "details": dict[str, str]},
 }
 _COPIED = dict.fromkeys(("job", "args", "params"))  # named in the preview of a copy
-_NEXT = [{"unix_ms": int, "there": str, "zone": str}]
-_SIDE = {"rule_words": str, "next": _NEXT}
+NEXT = [{"unix_ms": int, "there": str, "zone": str}]
+SETTING_CHANGES = [{"setting": str, "before?": Any, "after?": Any}]
+_SIDE = {"rule_words": str, "next": NEXT}
 _DETAILS = {
     **{"name": str, "removed": bool, "history": list[JsonObject], "declared": JsonObject | None},
-    **{"revision?": int, "job?": JsonObject, "rule?": JsonObject, "paused?": bool, "next?": _NEXT},
+    **{"revision?": int, "job?": JsonObject, "rule?": JsonObject, "paused?": bool, "next?": NEXT},
     **{"state?": JsonObject, "fired?": list[JsonObject], "unended?": str | None, "undo_to?": int},
     **{"title?": str, "description?": str, "forget_after_ms?": int},
+    **{"text": str, "details": dict[str, str], "unended_runs": [RUN], "pauses": list[int]},
     **{"paused_until_unix_ms?": int | None, "skips_unix_ms?": list[int]},
 }
 _PREVIEW = {
     **{"before": (_SIDE, None), "after": _SIDE, "warnings": list[str]},
-    **{"changes": [{"setting": str, "before?": Any, "after?": Any}]},
+    "changes": SETTING_CHANGES,
     **{"zone": str, "month": str, "days": JsonObject, "repeats_in": str},
+    **{"text": str, "runs": str},
 }
 _SIGNATURE = {
     **{"names": list[str], "parameters": list[JsonObject], "schema": JsonObject | None},
@@ -119,9 +125,25 @@ class ReasonAndRevision(Reason, frozen=True):
 
 
 class Pause(ReasonAndRevision, frozen=True):
-    """With `until`, a time or day in the schedule's zone unless it has an offset, it ends then."""
+    """With `until`, a time or day in the schedule's zone unless it has an offset, it ends then.
+
+    A longer pause stays as it is. `stop_runs` cancels the runs that have not ended.
+    """
 
     until: str | None = None
+    stop_runs: bool = False
+
+
+class Resume(ReasonAndRevision, frozen=True):
+    """With `at`, a time or day like the `until` of a pause, the pause ends then instead of now."""
+
+    at: str | None = None
+
+
+class Removal(ReasonAndRevision, frozen=True):
+    """`stop_runs` cancels the runs that have not ended."""
+
+    stop_runs: bool = False
 
 
 class Skip(Reason, frozen=True):
@@ -162,9 +184,13 @@ class PreviewedEdit(ScheduleEdit, frozen=True):
 
 
 class UndoEdit(ReasonAndRevision, frozen=True):
-    """`to` is the number of the version to restore; by default, the previous one."""
+    """`to` is the number of the version to restore; by default, the previous one.
+
+    `next_period` is as for an edit.
+    """
 
     to: int | None = None
+    next_period: bool = False
 
 
 class NewRun(Body, frozen=True):
@@ -182,15 +208,6 @@ class NewRun(Body, frozen=True):
     removed: list[str] | None = None
 
 
-class ManySchedules(Body, frozen=True):
-    """One action for many schedules; `until` is for a pause."""
-
-    action: ManyAction
-    names: Annotated[list[Name], msgspec.Meta(max_length=NAMES_MAX)]
-    why: str = ""
-    until: str | None = None
-
-
 class Edited(msgspec.Struct):
     """The revision of the schedule after the request. `warnings` are for people."""
 
@@ -199,25 +216,18 @@ class Edited(msgspec.Struct):
     warnings: list[str]
 
 
+class Stopped(Edited):
+    """Like `Edited`, with the ids of the runs of the schedule that have still not ended."""
+
+    unended: list[str]
+
+
 class StartedRun(msgspec.Struct):
     """The id of the job or pipeline that the schedule has started."""
 
     name: str
     id: str
     warnings: list[str]
-
-
-class FailedAction(Failure, kw_only=True):
-    """Why an action has failed for one schedule."""
-
-    name: str
-
-
-class ManyOutcomes(msgspec.Struct):
-    """The names of the schedules for which the action is done, and the others."""
-
-    done: list[str]
-    failed: list[FailedAction]
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -335,15 +345,24 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
     if listed is None and not history:
         raise UnknownSchedule(name)
     edits, before, current = [], None, listed.schedule if listed else None
+    versions = {each.number for each in settings_versions(history)}
     for version in history:
         edit = version_json(version)
         edit["changes"] = list(changes(before, version.edit.schedule, redact=True))
-        edit["restore_changes"] = list(changes(current, version.edit.schedule, redact=True))
+        again = current and version.edit.schedule and with_stops_of(version.edit.schedule, current)
+        edit["restore_changes"] = list(changes(current, again, redact=True))
         edit["removed"] = version.edit.schedule is None
+        edit |= {"is_version": version.number in versions} | _in_words(before, version.edit)
         del edit["schedule"]  # its arguments may contain secrets; `changes` hides them
         edits.append(edit)
         before = version.edit.schedule
     common = declared_json((await store.drift(name)).get(name))
+    last = current or last_schedule(history)
+    common |= {
+        **{"text": text_of(last) if last else "", "details": details_of(last) if last else {}},
+        "unended_runs": [record_json(each) for each in await store.unended(name)],
+        "pauses": [each.number for each in pauses_in_force(history, store.timer.now_unix_ms())],
+    }
     with suppress(NothingToUndo):
         common["undo_to"] = version_before(history)
     if listed is None:
@@ -353,7 +372,7 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
         **common,
         "removed": False,
         "history": edits,
-        "next": _next(console_of(request), listed.schedule),
+        "next": next_times(console_of(request), listed.schedule),
     }
 
 
@@ -365,7 +384,7 @@ async def try_rule(request: Request, body: TryBody) -> dict[str, Any]:
     return {
         "rule": rule_text(schedule.rule),
         "rule_words": rule_words(schedule.rule),
-        "next": _next(console_of(request), schedule),
+        "next": next_times(console_of(request), schedule),
     }
 
 
@@ -410,10 +429,9 @@ async def preview_schedule(
 @operation("POST /schedules/{name}/pause", released=True)
 async def pause_schedule(
     request: Request, name: Name, body: Pause, idempotency_key: IdempotencyKey = ""
-) -> Edited:
-    """Stop a schedule until it is resumed, whatever its revision is."""
-    signed = _signed(request, body, until=body.until)
-    return await _edit(request, name, body, idempotency_key, lambda it: it.pause(name, **signed))
+) -> Stopped:
+    """Let a schedule start no further run until it is resumed, whatever its revision is."""
+    return await _stop(request, name, body, idempotency_key, ScheduleStore.pause, until=body.until)
 
 
 @operation("POST /schedules/{name}/skip")
@@ -436,29 +454,32 @@ async def take_back_skips(
 
 @operation("POST /schedules/{name}/resume", released=True)
 async def resume_schedule(
-    request: Request, name: Name, body: ReasonAndRevision, idempotency_key: IdempotencyKey = ""
+    request: Request, name: Name, body: Resume, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
     """Resume a schedule. Due times during the pause are skipped, except with queue_all."""
-    signed = _signed(request, body, revision=body.revision)
+    signed = _signed(request, body, revision=body.revision, at=body.at)
     return await _edit(request, name, body, idempotency_key, lambda it: it.resume(name, **signed))
 
 
 @operation("POST /schedules/{name}/remove", released=True)
 async def remove_schedule(
-    request: Request, name: Name, body: ReasonAndRevision, idempotency_key: IdempotencyKey = ""
-) -> Edited:
+    request: Request, name: Name, body: Removal, idempotency_key: IdempotencyKey = ""
+) -> Stopped:
     """Remove a schedule; its history remains, and an undo restores it."""
-    signed = _signed(request, body, revision=body.revision)
-    return await _edit(request, name, body, idempotency_key, lambda it: it.remove(name, **signed))
+    remove = ScheduleStore.remove
+    return await _stop(request, name, body, idempotency_key, remove, revision=body.revision)
 
 
 @operation("POST /schedules/{name}/undo", released=True, name="undo_edit")
 async def undo(
     request: Request, name: Name, body: UndoEdit, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
-    """Restore the previous version of a schedule, or the one with the given number."""
-    signed = _signed(request, body, revision=body.revision, to=body.to)
-    return await _edit(request, name, body, idempotency_key, lambda it: it.undo(name, **signed))
+    """Restore the previous settings of a schedule, or those of a version; its stops stay."""
+    warnings: list[str] = []
+    signed = _signed(request, body, revision=body.revision, to=body.to, warn=warnings.append)
+    signed["next_period"] = body.next_period
+    edited = await _edit(request, name, body, idempotency_key, lambda it: it.undo(name, **signed))
+    return replace(edited, warnings=warnings)
 
 
 @operation("POST /schedules/{name}/run")
@@ -470,40 +491,6 @@ async def run_schedule(
         name, **msgspec.structs.asdict(body), idempotency_key=idempotency_key or None
     )
     return StartedRun(name, str(started), rounding_warnings(request))
-
-
-@operation("POST /bulk/schedules")
-async def change_schedules(
-    request: Request, body: ManySchedules, idempotency_key: IdempotencyKey = ""
-) -> ManyOutcomes:
-    """Pause, resume, skip, remove or run many schedules; one that fails does not stop the others.
-
-    A repetition with the same Idempotency-Key acts only on those that were not changed yet.
-    """
-    if body.until is not None and body.action != "pause":
-        raise Misuse("until needs the action pause", ErrorCode.INVALID_OPTION)
-    single, single_body = {
-        "pause": (pause_schedule, Pause(body.why, until=body.until)),
-        "skip": (skip_due_time, Skip(body.why)),
-        "resume": (resume_schedule, ReasonAndRevision(body.why)),
-        "remove": (remove_schedule, ReasonAndRevision(body.why)),
-        "run": (run_schedule, NewRun()),
-    }[body.action]
-    key = idempotency_key and f"{body.action} many {idempotency_key}"
-
-    async def change(name: str) -> FailedAction | None:
-        try:
-            await single.handler(request, name, single_body, key)
-        except CoordError as error:
-            if error.code in (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED):
-                raise
-            return FailedAction(**msgspec.structs.asdict(Failure.of(error)), name=name)
-        return None
-
-    names = list(dict.fromkeys(body.names))
-    failures = await with_each(names, change)
-    done = [name for name, failure in zip(names, failures, strict=True) if failure is None]
-    return ManyOutcomes(done, list(filter(None, failures)))
 
 
 @operation("GET /signature", released=True, answer=_SIGNATURE)
@@ -608,6 +595,21 @@ async def _edit(
     return Edited(name, receipt.create_revision if receipt else revision, [])
 
 
+async def _stop(
+    request: Request,
+    name: str,
+    body: Pause | Removal,
+    key: str,
+    stop: Callable[..., Awaitable[int]],
+    **more: Any,
+) -> Stopped:
+    warnings: list[str] = []
+    signed = _signed(request, body, stop_runs=body.stop_runs, warn=warnings.append, **more)
+    edited = await _edit(request, name, body, key, lambda it: stop(it, name, **signed))
+    unended = await console_of(request).schedules.unended(name)
+    return Stopped(name, edited.revision, warnings, [str(each.id) for each in unended])
+
+
 async def _update(
     request: Request,
     name: str,
@@ -652,11 +654,11 @@ async def _preview(
     new, now_unix_ms = preview.schedule, console.schedules.timer.now_unix_ms()
     days = month_of(month, new.rule.zone, now_unix_ms)
     return {
-        "before": old and {"rule_words": rule_words(old.rule), "next": _next(console, old)},
-        "after": {"rule_words": rule_words(new.rule), "next": _next(console, new)},
-        "changes": _differences(old, new, (_COPIED if like else {}) | edit.settings),
+        "before": old and {"rule_words": rule_words(old.rule), "next": next_times(console, old)},
+        "after": {"rule_words": rule_words(new.rule), "next": next_times(console, new)},
+        "changes": differences(old, new, (_COPIED if like else {}) | edit.settings),
         "warnings": [*preview.warnings, *sorted(catalog.warnings)],
-        "repeats_in": preview.repeats_in,
+        **{"repeats_in": preview.repeats_in, "text": text_of(new), "runs": new.runs},
         "zone": new.rule.zone,
         "month": days[0].month,
         "days": due_days(new.rule, days, now_unix_ms),
@@ -679,9 +681,7 @@ def _row(summary: Summary) -> JsonObject:
     }
 
 
-def _differences(
-    old: Schedule | None, new: Schedule, given: dict[str, Any]
-) -> list[dict[str, Any]]:
+def differences(old: Schedule | None, new: Schedule, given: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the settings that differ, without secrets; of a new schedule, the given ones."""
     sides = {"before": _entries(old) if old else {}, "after": _entries(new)}
     found = []
@@ -692,6 +692,19 @@ def _differences(
             shown = {side: redacted({name: each}, full=True)[name] for side, each in values.items()}
             found.append({"setting": name, **shown})
     return found
+
+
+def _in_words(old: Schedule | None, edit: Edit) -> JsonObject:
+    """Return the settings, the times and the stops that an edit has changed."""
+    if old is None or (new := edit.schedule) is None:
+        return {"settings": [], "times": None, "stops": []}
+    times = rule_words(old.rule), rule_words(new.rule)
+    settings = differences(old, new, {}) if edit.what in ("set", "undo") else []
+    return {
+        "settings": settings,
+        "times": None if times[0] == times[1] else times,
+        "stops": [*gap_changes(old.rule, new.rule)],
+    }
 
 
 def _entries(schedule: Schedule) -> dict[str, Any]:
@@ -734,7 +747,7 @@ def _json(listed: Listed, *more: Any) -> dict[str, Any]:
     return {**shown, "runs": listed.schedule.runs, "rule_text": rule_text(listed.schedule.rule)}
 
 
-def _next(console: Console, schedule: Schedule) -> list[dict[str, Any]]:
+def next_times(console: Console, schedule: Schedule) -> list[dict[str, Any]]:
     """Return the next due times in Unix milliseconds, and as text in the schedule's time zone."""
     now_unix_ms, zone = console.schedules.timer.now_unix_ms(), zone_of(schedule.rule)
     times = islice(dues(schedule.rule, now_unix_ms, 2**63), NEXT_TIMES)

@@ -5,6 +5,7 @@ import { formValues, h } from "./dom.js";
 import { absoluteTime, actionButton, emptyText, link, pageHeader, table } from "./components.js";
 import { formatNumber } from "./format.js";
 import { icon } from "./icons.js";
+import { undoOfferButton } from "./schedule_undo.js";
 
 const WITH_ICONS = ["job", "queue", "schedule", "gate", "pipeline", "worker"];
 const WITHOUT_PAGES = { limit: "/queues", worker: "/workers" };
@@ -67,8 +68,11 @@ export function activityTable(records, refresh) {
       ["when", (each) => absoluteTime(each.unix_ms)],
       [
         "",
-        ({ undo }) =>
-          undo && actionButton(undo.label, undo.path, undo.body, { question: undo.question, onDone: refresh }),
+        ({ undo, kind, names }) =>
+          undo &&
+          (kind === "schedule"
+            ? undoOfferButton(undo, names[0], refresh)
+            : actionButton(undo.label, undo.path, undo.body, { question: undo.question, onDone: refresh })),
         "acts",
       ],
     ],

@@ -1,13 +1,14 @@
-// One schedule: its form, which shows the due times while the user edits, its runs, and its history.
+// One schedule: its message, its form, which shows the due times during an edit, its runs, and its history.
 
 import { allowedNames, get, isAllowed, post, withoutEffect } from "./api.js";
-import { defaultsLeft, withModels } from "./argument_fields.js";
+import { defaultsLeft, labelOf, withModels } from "./argument_fields.js";
 import { h } from "./dom.js";
 import {
   absoluteTime,
   actionButton,
   askToConfirm,
   badge,
+  beforeAndAfter,
   change,
   emptyText,
   errorText,
@@ -18,21 +19,24 @@ import {
   relativeTime,
   section,
 } from "./components.js";
-import { addDays, formatDay } from "./dates.js";
+import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
 import { plural } from "./format.js";
-import { displayJson } from "./json.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
-import { apiPath, nameOf, pauseBadge, pauseOrResume, pauseUntilButton } from "./schedule_actions.js";
+import { apiPath, nameOf, pauseBadge, pauseOrResume, pauseUntilButton, runButton, stopRunsButton, switchButton } from "./schedule_actions.js";
 import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
+import { historyList, signature } from "./schedule_history.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
+import { dueText, nextPeriodChoice, sends } from "./schedule_questions.js";
+import { restoreButton } from "./schedule_undo.js";
 
 const NEW = "new"; // the form for a new one, unless a schedule has this name and the query does not ask for the form
 const TYPING_MS = 150; // delay after the last key before the due times are requested
 const NOW_MS = 5_000; // "now" is so far ahead that it has not passed when it is stored
 const ONCE_KEPT_DAYS = "30";
+const TITLE_MAX = 200;
 const SAVES_MAX = 3; // attempts, while others change other settings
 const UNUSED = `preview-${crypto.getRandomValues(new Uint32Array(2)).join("")}`;
 let draft = null;
@@ -89,6 +93,8 @@ async function newOrStored(query) {
 
 function firstDraft(schedule, query) {
   const made = new Draft(schedule);
+  if (schedule.like && schedule.title)
+    made.set("title", [...(query.has("once") ? `Once: ${schedule.title}` : `Copy of ${schedule.title}`)].slice(0, TITLE_MAX).join(""));
   if (schedule.isNew && query.has("once")) {
     made.set("type", "now");
     made.set("forget", ONCE_KEPT_DAYS);
@@ -135,16 +141,15 @@ async function previewOf(current) {
 
 export function view(data, route, tools) {
   const { refresh, go } = tools;
-  const [at, subject] = [apiPath(data), nameOf(data)];
+  const history = () => historyList(data, (to) => restore(`Restore version ${to}`, data, to, refresh));
   if (data.removed) {
+    const last = data.history.findLast((each) => !each.removed);
     return [
-      pageHeader(
-        data.name,
-        restoreButton("Restore", data, data.history.findLast((each) => !each.removed).number, refresh, "strong"),
-      ),
+      pageHeader(data.name, last && restore("Restore", data, last.number, refresh, "strong")),
       emptyText("This schedule was removed."),
+      underWay(data, refresh),
       drift(data),
-      history(data, refresh),
+      history(),
     ];
   }
   if (data.isNew)
@@ -161,44 +166,15 @@ export function view(data, route, tools) {
       editor(data, tools),
     ];
   const parts = [editor(data, tools), runGrid(data, data.grid, data.activity.backfill, tools)];
-  const shown = { revision: data.revision };
   const skipped = data.state.skipped_in_a_row;
-  const last = data.activity.runs.at(-1);
-  const copy = (label, query) =>
-    isAllowed("/api/v1/schedules") &&
-    h("a", { class: "button", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
   return [
-    pageHeader(
-      [h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)],
-      actionButton("Run now", `${at}/run`, shown, {
-        question: runQuestion(data),
-        subject,
-        onDone: ({ id }) => go(pageOf(id)),
-      }),
-      copy("Send once…", "&once"),
-      copy("Duplicate", ""),
-      skipButton(data, refresh),
-      pauseUntilButton(data, refresh),
-      pauseOrResume(data, refresh),
-      data.undo_to > 0 && restoreButton("Undo the last edit", data, data.undo_to, refresh),
-      actionButton("Remove", `${at}/remove`, shown, {
-        question: `Remove ${subject}? It can be restored.`,
-        subject,
-        onDone: () => discard(refresh),
-      }),
-    ),
+    pageHeader([h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)], pauseOrResume(data, refresh, "strong")),
     h(
       "section",
       null,
-      data.description && h("p", { class: "description", dir: "auto" }, data.description),
-      facts(
-        ["Name", data.title && h("code", null, data.name)],
-        ["When", data.rule_words],
-        ["Next", relativeTime(data.next_unix_ms)],
-        ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
-        ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
-        ["Not ended", data.unended !== last?.id && data.unended && link(pageOf(data.unended), "an earlier run")],
-      ),
+      summary(data, refresh),
+      h("div", { class: "acts others" }, otherActions(data, tools)),
+      underWay(data, refresh),
       skipped > 0 &&
         h(
           "p",
@@ -208,35 +184,94 @@ export function view(data, route, tools) {
       drift(data),
     ),
     data.pipeline ? parts.reverse() : parts,
-    h("div", { class: "beside" }, runList(data, data.activity.runs, refresh), history(data, refresh)),
+    h("div", { class: "beside" }, runList(data, data.activity.runs, refresh), history()),
   ];
+}
+
+/** What it sends, to whom and when. */
+function summary(data, refresh) {
+  const last = data.activity.runs.at(-1);
+  const pauses = data.history.filter((each) => data.pauses.includes(each.number));
+  return h(
+    "div",
+    { class: "card summary" },
+    h("p", { class: "sent", dir: "auto" }, data.text || `It starts ${data.runs}.`),
+    data.description && h("p", { class: "description quiet", dir: "auto" }, data.description),
+    facts(
+      ...Object.entries(data.details).map(([name, text]) => [labelOf(name), h("bdi", null, text)]),
+      ["When", data.rule_words],
+      ["Next", relativeTime(data.next_unix_ms)],
+      ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
+      ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
+      ["Paused", pauses.length > 0 && pauses.map((each) => h("div", null, signature(each)))],
+      ["Name", data.title && h("code", null, data.name)],
+    ),
+  );
+}
+
+function otherActions(data, { refresh, go }) {
+  const copy = (label, query) =>
+    isAllowed("/api/v1/schedules") && h("a", { class: "button plain", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
+  const unsaved = isUnsaved() ? "Your changes in the form are not saved, and do not apply." : "";
+  return [
+    skipButton(data, refresh),
+    pauseUntilButton(data, refresh, "plain"),
+    runButton(data, ({ id }) => go(pageOf(id)), "plain", unsaved),
+    copy("Send once…", "&once"),
+    copy("Duplicate", ""),
+    data.history.some((each) => each.number === data.undo_to && !each.removed) &&
+      restore("Undo the last edit", data, data.undo_to, refresh, "plain"),
+    switchButton("remove", data, { revision: data.revision }, { style: "plain", onDone: () => discard(refresh) }),
+  ];
+}
+
+/** The runs that have not ended; they are a warning if the schedule itself is stopped. */
+function underWay(data, refresh) {
+  const runs = data.unended_runs;
+  if (!runs.length) return null;
+  const isStopped = data.removed || data.pauses.length > 0;
+  return h(
+    "p",
+    { class: isStopped ? "bad" : "quiet", "data-key": "under way" },
+    link(pageOf(runs[0].id), `${plural(runs.length, "run has", "runs have")} not ended`),
+    isStopped ? `, and can still send although the schedule is ${data.removed ? "removed" : "paused"}. ` : ". ",
+    stopRunsButton(data, refresh),
+  );
 }
 
 /** The request names the due time, so that it cannot hit the one after it. */
 function skipButton(data, refresh) {
   const [next, subject] = [data.next[0], nameOf(data)];
   if (!next || data.paused) return null;
-  const when = `${formatDay(next.there.slice(0, 10))} ${next.there.slice(11, 19).replace(/:00$/, "")} (${next.zone})`;
-  const options = {
+  const [when, following] = [dueText(next), data.next[1]];
+  const effect = following ? `On ${dueText(following)} it ${sends(data)} again.` : "It is never due again.";
+  return switchButton("skip", data, { due: next.there }, {
     question: `Skip ${subject} on ${when}?`,
+    details: () => beforeAndAfter([[when, `it ${sends(data)}`, "nothing is sent"]], effect),
     done: `${when} is skipped for ${subject}`,
-    subject,
+    style: "plain",
     onDone: refresh,
-  };
-  return actionButton("Skip the next one", `${apiPath(data)}/skip`, { due: next.there }, options);
+  });
 }
 
 function skips(data, refresh) {
+  const [times, where] = [data.skips_unix_ms, data.rule.zone];
+  const after = data.pauses.length ? `it ${sends(data)}, unless it is still paused` : `it ${sends(data)}`;
   const options = {
     question: `Let ${nameOf(data)} run at the skipped times after all?`,
+    details: () =>
+      beforeAndAfter(
+        times.slice(0, 10).map((each) => [absoluteTime(each, where), "nothing is sent", after]),
+        `${plural(times.length, "skip is", "skips are")} taken back. The times are in ${where}.`,
+      ),
     subject: nameOf(data),
     style: "small",
     onDone: refresh,
   };
   return [
-    data.skips_unix_ms.slice(0, 3).map((each, at) => [at > 0 && ", ", absoluteTime(each, data.rule.zone)]),
-    data.skips_unix_ms.length > 3 && " and more",
-    ` in ${data.rule.zone} `,
+    times.slice(0, 3).map((each, at) => [at > 0 && ", ", absoluteTime(each, where)]),
+    times.length > 3 && " and more",
+    ` in ${where} `,
     actionButton("Take back", `${apiPath(data)}/unskip`, {}, options),
   ];
 }
@@ -321,13 +356,14 @@ async function confirmed(current, name, subject, body) {
     schedule.isNew || body.settings.job
       ? defaultsLeft(derived.signature.schema, body.settings.job ? body.settings.args : parseObject(fields.args))
       : [];
-  const later = preview.repeats_in && h("input", { type: "checkbox", name: "next_period", checked: true });
   const period = preview.repeats_in === "day" ? "today" : `this ${preview.repeats_in}`;
-  const offer =
-    later && h("label", { class: "choice" }, later, `Leave that run out, so that none is repeated ${period}`);
-  const details = [comparison(preview, body.settings, schedule.paused, derived.signature.schema, defaults), offer];
-  if (!(await askToConfirm(`${verbOf(current)} ${subject} like this?`, verbOf(current), details))) return null;
-  return { seen: preview.warnings, nextPeriod: later ? later.checked : false };
+  const answers = await askToConfirm(
+    `${verbOf(current)} ${subject} like this?`,
+    verbOf(current),
+    comparison(preview, body.settings, schedule, derived.signature.schema, defaults),
+    preview.repeats_in && nextPeriodChoice(period),
+  );
+  return answers && { seen: preview.warnings, nextPeriod: answers.next_period ?? false };
 }
 
 /** What a draft sends. A new function gets all its arguments, also the models of which no field was touched. */
@@ -381,15 +417,6 @@ function discard(show) {
   return show();
 }
 
-/** The question before a run, which uses the stored schedule and not the form. */
-function runQuestion(data) {
-  const args = data.pipeline ? "" : ` with ${displayJson(data.job.args).slice(0, 300)}`;
-  const question = data.title
-    ? `Run ${nameOf(data)} now? It starts ${data.runs}${args}.`
-    : `Run ${data.runs}${args} now?`;
-  return `${question}${isUnsaved() ? " Your changes in the form are not saved, and do not apply." : ""}`;
-}
-
 /** How the schedule differs from the code or file that declares it. */
 function drift({ declared }) {
   if (!declared?.lines.length) return null;
@@ -400,48 +427,8 @@ function drift({ declared }) {
   );
 }
 
-const changeList = (changes) =>
-  changes.length > 0 &&
-  h(
-    "ul",
-    { class: "changes" },
-    changes.map((each) => h("li", null, each)),
-  );
-
-/** A button that shows what a version would change, and restores it unless somebody has edited the schedule since. */
-function restoreButton(label, { name, history, revision = 0 }, to, refresh, style = "") {
-  const version = history.find((each) => each.number === to);
-  if (!version) return null;
-  const action = version.removed ? `Remove schedule ${name} again?` : `Restore version ${to} of ${name}?`;
-  const question = `${action}${isUnsaved() ? " Your changes in the form are discarded." : ""}`;
-  const options = { question, details: changeList(version.restore_changes), style, onDone: () => discard(refresh) };
-  return actionButton(label, `${apiPath({ name })}/undo`, { to, revision }, options);
-}
-
-function history(data, refresh) {
-  const newestFirst = [...data.history].reverse();
-  return section(
-    "History",
-    h(
-      "ol",
-      { class: "history" },
-      newestFirst.map((edit, index) =>
-        h(
-          "li",
-          { "data-key": edit.number },
-          h(
-            "p",
-            null,
-            h("strong", null, `${edit.number}. ${edit.what}`),
-            " ",
-            absoluteTime(edit.at_unix_ms),
-            ` by ${edit.by || "?"}`,
-            edit.why ? `: ${edit.why}` : "",
-          ),
-          changeList(edit.changes),
-          index > 0 && !edit.removed && restoreButton(`Restore version ${edit.number}`, data, edit.number, refresh),
-        ),
-      ),
-    ),
-  );
+function restore(label, data, to, refresh, style = "") {
+  const remark = isUnsaved() ? "Your changes in the form are discarded." : "";
+  const body = { to, revision: data.revision ?? 0 };
+  return restoreButton(label, data, body, { remark, style, onDone: () => discard(refresh) });
 }

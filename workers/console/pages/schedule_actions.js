@@ -1,8 +1,20 @@
 // What the list of schedules and the page of one schedule both offer and say.
 
-import { isAllowed } from "./api.js";
-import { absoluteTime, actionButton, askToConfirm, badge, change, errorText, notify } from "./components.js";
+import { labelOf, valueText } from "./argument_fields.js";
+import { absoluteTime, actionButton, askToConfirm, badge, beforeAndAfter, change, errorText, notify } from "./components.js";
 import { h } from "./dom.js";
+import { formatNumber, plural } from "./format.js";
+import { isPaused, previewDetails, readPreview, sends, unendedRuns } from "./schedule_questions.js";
+
+const BULK = "/api/v1/bulk/schedules";
+const LABELS = {
+  skip: "Skip the next one",
+  until: "Pause until then",
+  pause: "Pause",
+  resume: "Resume",
+  remove: "Remove",
+  run: "Run now",
+};
 
 /** A schedule as messages name it. */
 export const nameOf = ({ name, title }) => (title ? `“${title}” (${name})` : `schedule ${name}`);
@@ -17,38 +29,110 @@ export function pauseBadge({ paused, paused_until_unix_ms: until }, where = unde
     : null;
 }
 
-export function pauseOrResume(schedule, refresh) {
-  const options = { subject: nameOf(schedule), onDone: refresh };
-  if (!schedule.paused && !schedule.paused_until_unix_ms)
-    return actionButton("Pause", `${apiPath(schedule)}/pause`, {}, options);
-  const question = `Resume ${nameOf(schedule)}?`;
-  return actionButton(
-    "Resume",
-    `${apiPath(schedule)}/resume`,
-    { revision: schedule.revision },
-    { question, ...options },
-  );
+const timeField = (label, name) => h("label", null, label, h("input", { type: "datetime-local", name, required: true }));
+const reasonField = () => h("label", null, "Reason, for the history", h("input", { name: "why", maxlength: 1000, dir: "auto" }));
+
+/** The details of the question before an action; with `where`, it asks for the end of a pause in that zone. */
+export async function actionDetails(action, names, where = "") {
+  const preview = await readPreview(BULK, { action, names });
+  return [
+    previewDetails(preview, { isUntil: Boolean(where), stops: ["pause", "remove"].includes(action) }),
+    where && timeField(`Due again from this time on, in ${where}`, "until"),
+    ["pause", "remove"].includes(action) && reasonField(),
+  ];
 }
 
-/** Ask until when to pause; return the time as the API takes it, or null. `where` names its zone. */
-export async function askUntil(subject, where) {
-  const field = h("input", { type: "datetime-local", name: "until", required: true });
-  const label = h("label", null, `Due again from this time on, in ${where}`, field);
-  return (await askToConfirm(`Pause ${subject} until when?`, "Pause until then", label)) ? field.value : null;
+/** The button for an action on one schedule, whose question is made from its preview. */
+export const switchButton = (action, schedule, body, options) =>
+  actionButton(LABELS[action], `${apiPath(schedule)}/${action}`, body, {
+    question: `${LABELS[action]} ${nameOf(schedule)}?`,
+    details: () => actionDetails(action, [schedule.name]),
+    subject: nameOf(schedule),
+    ...options,
+  });
+
+export function pauseOrResume(schedule, refresh, style = "") {
+  const [action, body] = isPaused(schedule) ? ["resume", { revision: schedule.revision }] : ["pause", {}];
+  return switchButton(action, schedule, body, { style, onDone: refresh });
 }
 
-export function pauseUntilButton(schedule, refresh) {
-  const [subject, path] = [nameOf(schedule), `${apiPath(schedule)}/pause`];
-  const onclick = async () => {
-    const until = await askUntil(subject, schedule.rule.zone);
-    if (!until) return;
-    try {
-      await change(subject, path, { until });
-      notify(`Pause until ${until.replace("T", " ")}: done for ${subject}`);
-      refresh();
-    } catch (error) {
-      notify(errorText(error, subject), "bad");
-    }
-  };
-  return isAllowed(path) && h("button", { type: "button", onclick }, "Pause until…");
+/** A pause until a time; for a schedule that is paused, another end of its pause. */
+export function pauseUntilButton(schedule, refresh, style = "") {
+  const [subject, where] = [nameOf(schedule), schedule.rule.zone];
+  const options = { subject, style, onDone: refresh };
+  if (!isPaused(schedule))
+    return actionButton("Pause until…", `${apiPath(schedule)}/pause`, {}, {
+      question: `Pause ${subject} until when?`,
+      details: () => actionDetails("pause", [schedule.name], where),
+      ...options,
+    });
+  const details = () => [
+    beforeAndAfter(
+      [["State", pauseBadge(schedule, where), "paused until the time below"]],
+      `From then on it ${sends(schedule)} again at its due times.`,
+    ),
+    timeField(`Due again from this time on, in ${where}`, "at"),
+  ];
+  return actionButton("Resume later…", `${apiPath(schedule)}/resume`, { revision: schedule.revision }, {
+    question: `When is ${subject} to resume?`,
+    details,
+    ...options,
+  });
+}
+
+/** `remark` is added to the question. A row of the list has only the texts among the arguments. */
+export function runButton(schedule, onDone, style = "", remark = "") {
+  const args = schedule.job?.args ?? { ...(schedule.text && { message: schedule.text }), ...schedule.details };
+  const rows = Object.entries(args)
+    .filter(([name]) => !name.startsWith("@codec."))
+    .map(([name, value]) => [labelOf(name), valueText(value)]);
+  const effect = `It ${sends(schedule)} now, ${isPaused(schedule) ? "although it is paused" : "in addition to its due times"}.`;
+  return actionButton("Run now", `${apiPath(schedule)}/run`, { revision: schedule.revision }, {
+    question: `Run ${nameOf(schedule)} now?`,
+    details: () => beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
+    subject: nameOf(schedule),
+    done: `A run of ${nameOf(schedule)} is started`,
+    style,
+    onDone,
+  });
+}
+
+export function stopRunsButton(schedule, refresh) {
+  const unended = schedule.unended_runs;
+  const details = () => [
+    beforeAndAfter(
+      [["Runs under way", formatNumber(unended.length), "none"]],
+      "What waits is not sent. What is being sent is asked to end, but may go out.",
+    ),
+    unendedRuns({ unended: unended.slice(-10), unended_count: unended.length }),
+  ];
+  return actionButton("Stop its runs", `${apiPath(schedule)}/stop-runs`, {}, {
+    question: `Stop the runs of ${nameOf(schedule)}?`,
+    details,
+    subject: nameOf(schedule),
+    style: "small",
+    onDone: refresh,
+  });
+}
+
+/** Ask, and then act on many schedules; return the answer, or null if nothing was sent. */
+export async function actOnMany(chosen, names) {
+  const [action, where] = chosen === "until" ? ["pause", "the time zone of each schedule"] : [chosen, ""];
+  const [label, subject] = [LABELS[chosen], plural(names.length, "schedule")];
+  const answers = await askToConfirm(`${label}: ${subject}?`, label, await actionDetails(action, names, where));
+  return answers && reported(label, await change(subject, BULK, { action, names, ...answers }));
+}
+
+/** Say what an action on many has done, and return its answer. */
+export function reported(label, answer) {
+  const { done, failed, left, warnings } = answer;
+  const [[leftName, why] = []] = Object.entries(left);
+  const more = (count) => (count > 1 ? ` (and ${formatNumber(count - 1)} more)` : "");
+  const remarks = [
+    failed.length > 0 && errorText({ outcome: failed[0].outcome, message: failed[0].error }, failed[0].name) + more(failed.length),
+    leftName && `${leftName} stays as it is${more(Object.keys(left).length)}: ${why}`,
+    warnings.length > 0 && warnings[0] + more(warnings.length),
+  ].filter(Boolean);
+  notify([`${label}: done for ${plural(done.length, "schedule")}`, ...remarks].join(". "), remarks.length ? "bad" : "good");
+  return answer;
 }

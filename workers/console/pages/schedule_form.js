@@ -1,4 +1,4 @@
-// The form of a schedule: when it is due, what it runs, and the rarer settings.
+// The form of a schedule: what it sends, when it is due, and what people call it.
 
 import { isAllowed } from "./api.js";
 import { argumentFields, labelOf, valueText } from "./argument_fields.js";
@@ -53,36 +53,6 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
   return h(
     "form",
     { class: "form editor", onsubmit, "data-key": schedule.name },
-    row(
-      field("Title", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
-      schedule.isNew &&
-        field("Name, for links and programs", "name", {
-          placeholder: suggestedName,
-          pattern: "[A-Za-z0-9_.@\\-]+",
-          title: "Letters, digits or any of _ . @ -",
-        }),
-    ),
-    area("Description", "description"),
-    part(
-      "When",
-      row(
-        choice("It runs", "type", schedule.isNew ? { now: "once, now", ...TYPES } : TYPES),
-        field("Time zone", "zone", { list: "zones", required: true }),
-      ),
-      suggestions("zones", ["UTC", ...Intl.supportedValuesOf("timeZone")]),
-      when(draft, controls, onChange),
-      draft.kind !== "now" &&
-        folded(
-          "Holidays and exceptions",
-          row(
-            choice("Days", "days", { all: "all days", working: "working days only" }),
-            field("Not on the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
-            field("First day", "first_day", { type: "date" }),
-            field("Last day", "last_day", { type: "date" }),
-          ),
-          field("Not on these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
-        ),
-    ),
     part(
       "What",
       schedule.pipeline
@@ -109,6 +79,26 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
           ],
       hasParams && [h("h3", null, "Parameters"), argumentFields(draft, "params", null, onChange)],
       folded("Edit as JSON", !schedule.pipeline && json("Arguments", "args"), json("Parameters", "params")),
+    ),
+    part(
+      "When",
+      row(
+        choice("It runs", "type", schedule.isNew ? { now: "once, now", ...TYPES } : TYPES),
+        field("Time zone", "zone", { list: "zones", required: true }),
+      ),
+      suggestions("zones", ["UTC", ...Intl.supportedValuesOf("timeZone")]),
+      when(draft, controls, onChange),
+      draft.kind !== "now" &&
+        folded(
+          "Holidays and exceptions",
+          row(
+            choice("Days", "days", { all: "all days", working: "working days only" }),
+            field("Not on the public holidays of", "holidays", { placeholder: "US, DE-BY, NYSE" }),
+            field("First day", "first_day", { type: "date" }),
+            field("Last day", "last_day", { type: "date" }),
+          ),
+          field("Not on these days", "exclude", { placeholder: "2027-12-24, 2027-12-31" }),
+        ),
       folded(
         "Overlap, deadlines and expiry",
         row(
@@ -129,6 +119,18 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
         ),
       ),
     ),
+    part("In the console",
+    row(
+      field("Title of the schedule", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
+      schedule.isNew &&
+        field("Name, for links and programs", "name", {
+          placeholder: suggestedName,
+          pattern: "[A-Za-z0-9_.@\\-]+",
+          title: "Letters, digits or any of _ . @ -",
+        }),
+    ),
+    area("Description", "description"),
+),
     Object.keys(draft.conflicts).map((name) => conflict(draft, name, onChange)),
     mayEdit
       ? h(

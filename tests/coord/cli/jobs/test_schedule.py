@@ -108,14 +108,34 @@ def test_the_history_tells_who_when_why_and_what_changed_and_undo_takes_it_back(
     assert lines[1].endswith(f"  bob  set  {changed}")
     assert lines[2].endswith("  eve  pause  printer  paused: False -> True")
     assert schedule("undo", "report").stdout == "report undone\n"
-    assert schedule("undo", "report").exit_code == 0
     (listed,) = schedule.json("list")
-    assert (listed["rule"]["line"], listed["paused"]) == ("0 7 * * MON-FRI", False)
+    assert (listed["rule"]["line"], listed["paused"]) == ("0 7 * * MON-FRI", True)
     history = schedule.json("history", "report")
     assert [(each["what"], each["restores"]) for each in history] == [
-        ("set", None), ("set", None), ("pause", None), ("undo", 2), ("undo", 1),
+        ("set", None), ("set", None), ("pause", None), ("undo", 1),
     ]  # fmt: skip
     assert schedule("undo", "report", "--to", "9").exit_code == 1
+
+
+def test_several_names_are_one_action_with_one_undo(schedule: Schedules) -> None:
+    for name in ("a", "b"):
+        schedule("set", name, "--cron", "@yearly", "--job", "send")
+    schedule("run", "a")
+    assert "1 run has not ended" in schedule("pause", "a").stderr
+    removal = schedule("remove", "a", "b", "none", "--stop-runs", "--by", "ann")
+    assert removal.exit_code == 1
+    assert removal.stdout == "a  removed\nb  removed\nnone  failed: no schedule 'none'\n"
+    assert schedule("stop-runs", "a").stdout == "a: 0 cancelled, 0 asked to end\n"
+    assert sorted(each["name"] for each in schedule.json("removed")) == ["a", "b"]
+    (action,) = schedule.json("actions")
+    assert f"undo --action {action['id']}" in removal.stderr
+    assert "  ann  remove  a b  done" in schedule("actions").stdout
+    undo = ("undo", "--action", action["id"])
+    assert schedule(*undo, "--dry-run").stdout == "a  comes back\nb  comes back\n"
+    assert schedule.json(*undo)["done"] == ["a", "b"]
+    assert [each["paused"] for each in schedule.json("list")] == [True, False]
+    assert [each["state"] for each in schedule.json("runs", "a")["runs"]] == ["cancelled"]
+    assert schedule("undo").exit_code == 2
 
 
 def test_who_edits_is_this_person_unless_said_otherwise(schedule: Schedules) -> None:

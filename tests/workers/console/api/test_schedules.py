@@ -134,3 +134,43 @@ def test_only_a_page_with_its_token_acts_as_a_person(browser):
     stale = {"x-coord-token": "stale"}
     assert browser.http.post(f"{AT}/s/pause", json={}, headers=stale).status_code == 403
     assert browser.http.get(AT, headers=stale).status_code == 200  # it reads as nobody
+
+
+def test_a_pause_tells_of_its_unended_run_or_stops_it(browser):
+    create(browser, "a", args={"text": "For 1 euro"})
+    job = browser.post(f"{AT}/a/run")["id"]
+    preview = browser.post("/api/v1/bulk/schedules/preview", action="pause", names=["a", "b"])
+    (row,) = preview["schedules"]
+    assert (row["before"]["text"], row["after"]["next"]) == ("For 1 euro", [])
+    assert ([run["id"] for run in preview["unended"]], preview["left_count"]) == ([job], 1)
+    paused = browser.post(f"{AT}/a/pause")
+    assert (paused["unended"], job in paused["warnings"][0]) == ([job], True)
+    removed = browser.post(f"{AT}/a/remove", stop_runs=True)
+    assert (removed["unended"], removed["warnings"], waiting(browser)) == ([], [], 0)
+    assert browser.post(f"{AT}/a/stop-runs") == {"cancelled": 0, "ending": 0}
+
+
+def test_the_activity_undoes_a_removal_of_many_and_the_list_has_them(browser):
+    many = [f"cart-{number}" for number in range(25)]
+    for name in many:
+        create(browser, name)
+    action = browser.post("/api/v1/bulk/schedules", action="remove", names=many)["action"]
+    assert sorted(names(browser.get("/api/v1/removed-schedules"))) == sorted(many)
+    (record,) = browser.get("/api/v1/activity?text=remove")["records"]
+    assert browser.post(f"{record['undo']['path']}/preview")["count"] == record["count"] == 25
+    assert browser.post(record["undo"]["path"])["done"] == many
+    assert browser.get("/api/v1/activity?text=remove")["records"][0]["undo"] is None
+    undo, removal = browser.get("/api/v1/schedule-actions")["actions"]
+    assert (undo["undoes"], removal["undone_by"]) == (action, undo["id"])
+
+
+def test_no_offer_of_the_activity_ends_an_earlier_pause(browser):
+    create(browser, "a", args={"text": "right"})
+    browser.post(f"{AT}/a/edit", settings={"args": {"text": "wrong"}})
+    browser.post(f"{AT}/a/pause", until="2100-01-01")
+    assert browser.get("/api/v1/activity")["records"][0]["undo"]["label"] == "Resume"
+    browser.post(f"{AT}/a/pause")
+    assert browser.get("/api/v1/activity")["records"][0]["undo"] is None
+    (row,) = browser.post(f"{AT}/a/undo/preview")["schedules"]
+    assert row["changes"] == [{"setting": "args.text", "before": "wrong", "after": "right"}]
+    assert (row["after"]["paused"], browser.get(f"{AT}/a")["undo_to"]) == (True, 1)

@@ -1,0 +1,239 @@
+"""Act on many schedules, undo that, preview any action or undo, and list removed schedules."""
+
+from collections.abc import Sequence
+from typing import Annotated, Any
+
+import msgspec
+from starlette.requests import Request
+
+from coord.errors import CoordError
+from coord.workers.console.api.schedules import (
+    NEXT,
+    RUN,
+    SETTING_CHANGES,
+    Name,
+    differences,
+    next_times,
+)
+from coord.workers.console.console import Console, console_of, schedules_with_app
+from coord.workers.console.idempotency import IdempotencyKey
+from coord.workers.console.operation import After, Body, JsonObject, operation
+from coord.workers.console.responses import Failure
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.schedules.action_plans import ManyAction, Planned
+from coord.workers.schedules.actions import SCHEDULES_MAX, ActionResult
+from coord.workers.schedules.gaps import paused_until, skipped_dues
+from coord.workers.schedules.listing import PAGE_SCHEDULES
+from coord.workers.schedules.message import details_of, text_of
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.unended import StoppedRuns
+from coord.workers.views.run_text import record_json
+from coord.workers.views.schedule_text import rule_words
+
+SHOWN_MAX = 10  # of each list in a preview
+PAGE_ACTIONS = 50
+ActionId = Annotated[
+    str, msgspec.Meta(description="The id of an action.", examples=["00000000000004d20000"])
+]
+_TITLED = {"name": str, "title": str}
+_SIDE = {
+    **{"text": str, "details": dict[str, str], "runs": str, "rule_words": str, "zone": str},
+    **{"paused": bool, "paused_until_unix_ms": int | None, "skips_unix_ms": list[int]},
+    "next": NEXT,
+}
+_ROW = {"what": str, "before": (_SIDE, None), "after": (_SIDE, None), "changes": SETTING_CHANGES}
+_PREVIEW = {
+    **{"schedules": [_TITLED | _ROW], "count": int},
+    **{"left": [_TITLED | {"why": str}], "left_count": int},
+    **{"unended": [_TITLED | RUN], "unended_count": int},
+    **{"warnings": list[str], "warning_count": int, "repeats": bool},
+}
+_ACTION = {
+    **{"id": str, "what": str, "state": str, "names": list[str], "count": int, "by": str},
+    **{"user": str, "why": str, "at_unix_ms": int, "undoes": str, "undone_by": str},
+}
+_REMOVED = {"text": str, "rule_words": str, "by": str, "why": str, "at_unix_ms": int, "action": str}
+
+
+class ManySchedules(Body, frozen=True):
+    """One action for many schedules; `until` is for a pause, `stop_runs` also for a removal."""
+
+    action: ManyAction
+    names: Annotated[list[Name], msgspec.Meta(max_length=SCHEDULES_MAX)]
+    why: str = ""
+    until: str | None = None
+    stop_runs: bool = False
+
+
+class UndoAction(Body, frozen=True):
+    """`next_period` is as for an edit, and `stop_runs` for the schedules that the undo stops."""
+
+    why: str = ""
+    next_period: bool = False
+    stop_runs: bool = False
+
+
+class PreviewedUndo(Body, frozen=True):
+    """`to` is the number of the version to restore; by default, the previous one."""
+
+    to: int | None = None
+
+
+class FailedAction(Failure, kw_only=True):
+    """Why an action has failed for one schedule."""
+
+    name: str
+
+
+class ManyOutcomes(msgspec.Struct):
+    """The names of the schedules for which the action is done, and the others.
+
+    `left` has those that it has left alone, with the reason. `action` is the id for its undo, or ""
+    if there is nothing to undo.
+    """
+
+    done: list[str]
+    failed: list[FailedAction]
+    left: dict[str, str]
+    warnings: list[str]
+    action: str
+
+
+@operation("POST /bulk/schedules")
+async def change_schedules(
+    request: Request, body: ManySchedules, idempotency_key: IdempotencyKey = ""
+) -> ManyOutcomes:
+    """Pause, resume, skip, remove or run many schedules; one that fails does not stop the others.
+
+    Resuming leaves alone a schedule that two different pauses hold. A repetition with the same
+    Idempotency-Key acts only on those that were not changed yet.
+    """
+    done = await schedules_with_app(request).act_on_many(
+        **msgspec.structs.asdict(body),
+        by=console_of(request).user,
+        idempotency_key=idempotency_key or None,
+    )
+    return _outcomes(done)
+
+
+@operation("POST /bulk/schedules/preview", answer=_PREVIEW)
+async def preview_action(request: Request, body: ManySchedules) -> JsonObject:
+    """Return what an action would change and leave alone, and the runs that have not ended.
+
+    Each list has its first ten entries.
+    """
+    console = console_of(request)
+    plans = await console.schedules.plan_action(body.action, body.names, until=body.until)
+    return await _preview(console, plans)
+
+
+@operation("GET /schedule-actions", answer={"actions": [_ACTION], "after": str})
+async def list_actions(request: Request, after: After = "") -> JsonObject:
+    """Return the actions on many schedules of the last 30 days, newest first."""
+    found: list[JsonObject] = []
+    async for each in console_of(request).schedules.actions():
+        if len(found) == PAGE_ACTIONS:
+            return {"actions": found, "after": found[-1]["id"]}
+        if not after or each.id < after:
+            found.append({name: getattr(each, name) for name in _ACTION})
+    return {"actions": found, "after": ""}
+
+
+@operation("POST /schedule-actions/{action}/undo")
+async def undo_action(request: Request, action: ActionId, body: UndoAction) -> ManyOutcomes:
+    """Take back an action on many schedules, but nothing that was done to them since."""
+    options = msgspec.structs.asdict(body) | {"by": console_of(request).user}
+    return _outcomes(await schedules_with_app(request).undo_action(action, **options))
+
+
+@operation("POST /schedule-actions/{action}/undo/preview", answer=_PREVIEW)
+async def preview_undo_action(request: Request, action: ActionId) -> JsonObject:
+    """Return what the undo of an action would change and leave alone."""
+    return await _preview(console_of(request), await schedules_with_app(request).plan_undo(action))
+
+
+@operation("POST /schedules/{name}/undo/preview", answer=_PREVIEW)
+async def preview_undo_edit(request: Request, name: Name, body: PreviewedUndo) -> JsonObject:
+    """Return what restoring a version of a schedule would change."""
+    console = console_of(request)
+    plan = await console.schedules.plan_restore(name, to=body.to)
+    if plan.error is not None:
+        raise plan.error
+    return await _preview(console, [plan])
+
+
+@operation("POST /schedules/{name}/stop-runs")
+async def stop_runs(request: Request, name: Name) -> StoppedRuns:
+    """Cancel the unended runs of a schedule and the jobs that they spawned; pause its backfill."""
+    return await console_of(request).schedules.stop_runs(name, by=console_of(request).user)
+
+
+@operation(
+    "GET /removed-schedules", answer={"schedules": [_TITLED | _REMOVED], "count": int, "after": str}
+)
+async def list_removed_schedules(
+    request: Request, after: Annotated[int, msgspec.Meta(ge=0)] = 0
+) -> JsonObject:
+    """Return a page of the removed schedules, newest first; an undo restores one."""
+    page = await console_of(request).schedules.removed(after=after, limit=PAGE_SCHEDULES)
+    rows = [
+        {"name": it.schedule.name, "title": it.schedule.title, "text": text_of(it.schedule)}
+        | {"rule_words": rule_words(it.schedule.rule), "by": it.removal.by or it.removal.user}
+        | {name: getattr(it.removal, name) for name in ("why", "at_unix_ms", "action")}
+        for it in page.schedules
+    ]
+    return {"schedules": rows, "count": page.count, "after": str(page.after or "")}
+
+
+def _outcomes(result: ActionResult) -> ManyOutcomes:
+    def failure(name: str, error: CoordError) -> FailedAction:
+        return FailedAction(**msgspec.structs.asdict(Failure.of(error)), name=name)
+
+    failed = [failure(*each) for each in result.failed.items()]
+    return ManyOutcomes([*result.done], failed, {**result.left}, [*result.warnings], result.id)
+
+
+async def _preview(console: Console, plans: Sequence[Planned]) -> JsonObject:
+    left = [_titled(it) | {"why": it.left or str(it.error)} for it in plans if it.left or it.error]
+    rows = [each for each in plans if not (each.left or each.error)]
+    warnings = [
+        text if len(plans) == 1 else f"{each.name}: {text}"
+        for each in rows
+        for text in each.warnings
+    ]
+    existing = [each for each in rows if each.before]
+    runs = await with_each(existing, lambda each: console.schedules.unended(each.name))
+    unended = [(plan, run) for plan, own in zip(existing, runs, strict=True) for run in own]
+    return {
+        **{"schedules": [_row(console, each) for each in rows[:SHOWN_MAX]], "count": len(rows)},
+        **{"left": left[:SHOWN_MAX], "left_count": len(left)},
+        "unended": [_titled(plan) | record_json(run) for plan, run in unended[:SHOWN_MAX]],
+        **{"unended_count": len(unended), "repeats": any(each.repeats for each in rows)},
+        **{"warnings": warnings[:SHOWN_MAX], "warning_count": len(warnings)},
+    }
+
+
+def _titled(plan: Planned) -> dict[str, Any]:
+    schedule = plan.before or plan.after
+    return {"name": plan.name, "title": schedule.title if schedule else ""}
+
+
+def _row(console: Console, plan: Planned) -> JsonObject:
+    old, new = plan.before, plan.after
+    return _titled(plan) | {
+        "what": plan.what,
+        "before": old and _side(console, old),
+        "after": new and _side(console, new),
+        "changes": differences(old, new, {}) if old and new else [],
+    }
+
+
+def _side(console: Console, schedule: Schedule) -> JsonObject:
+    now_unix_ms, rule = console.schedules.timer.now_unix_ms(), schedule.rule
+    return {
+        **{"text": text_of(schedule), "details": details_of(schedule), "runs": schedule.runs},
+        **{"rule_words": rule_words(rule), "zone": rule.zone, "paused": schedule.paused},
+        "paused_until_unix_ms": paused_until(rule, now_unix_ms),
+        "skips_unix_ms": skipped_dues(rule, now_unix_ms),
+        "next": [] if schedule.paused else next_times(console, schedule),
+    }

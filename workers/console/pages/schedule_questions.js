@@ -1,0 +1,192 @@
+// The questions about schedules: a table of before and after, and what will be sent.
+
+import { post, withoutEffect } from "./api.js";
+import { changedMembers, labelOf, valueText } from "./argument_fields.js";
+import { absoluteTime, badge, beforeAndAfter } from "./components.js";
+import { formatDay } from "./dates.js";
+import { h } from "./dom.js";
+import { formatClock, formatDuration, formatNumber, formatWeekday, plural, zone } from "./format.js";
+import { isEncoded, toJson } from "./json.js";
+import { OVERLAP } from "./schedule_form.js";
+
+const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "at", "zone"];
+const WORDS = { overlap: (each) => OVERLAP[each], forget_after_ms: (ms) => (ms ? formatDuration(ms) : "never") };
+const LABELS = { title: "Title of the schedule" }; // the message may have a title too
+const QUOTED_MAX = 120;
+
+/** A due time as the form shows it. */
+export const dueText = ({ there, zone: own }) =>
+  `${formatDay(there.slice(0, 10))} ${there.slice(11, 19).replace(/:00$/, "")} (${own})`;
+
+/** The first due times. */
+export function dueList(next, count, none = h("p", { class: "bad" }, "It is never due again.")) {
+  if (!next.length) return none;
+  const item = ({ there, unix_ms: at, zone: own }) =>
+    h(
+      "li",
+      null,
+      h("span", null, formatDay(there.slice(0, 10))),
+      " ",
+      h("strong", null, there.slice(11, 19).replace(/:00$/, "")),
+      " ",
+      own !== zone && h("small", null, `${formatWeekday(at, zone)} ${formatClock(at, zone)} in ${zone}`),
+    );
+  return h("ol", { class: "due" }, next.slice(0, count).map(item));
+}
+
+/** A text of the server with a capital letter, and its times as the form shows them. */
+export const sentence = (text) =>
+  text
+    .replace(/^[^\s:]+(?=\s|$)/, (word) => word[0].toUpperCase() + word.slice(1))
+    .replace(/(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-][\d:]+)/g, (_, day, time) => `${time} on ${formatDay(day)}`);
+
+export const warningLines = (warnings) => warnings.map((each) => h("p", { class: "bad" }, sentence(each)));
+
+/** Whether some changes are of the times. */
+export const movesIt = (changes) => changes.some((each) => IN_RULE_WORDS.includes(each.setting));
+
+/** Changed settings other than the times, as [label, before, after]. `sent` are the settings before their encoding. */
+export function changeRows(changes, sent = {}, schema = null) {
+  const row = ([label, old, fresh, words]) => {
+    const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
+    return [label, text(old), text(fresh)];
+  };
+  const rows = ({ setting, before: old, after: stored }) => {
+    const [group, ...name] = setting.split(".");
+    const plain = sent[group]?.[name.join(".")];
+    const fresh = isEncoded(stored) && plain !== undefined ? plain : stored;
+    if (group === "args")
+      return changedMembers(schema, name.join("."), old, fresh).map(([path, ...rest]) => row([labelOf(path), ...rest]));
+    return [row([LABELS[setting] ?? labelOf(setting.replace(/_ms$/, "")), old, fresh, WORDS[setting] ?? valueText])];
+  };
+  return changes.filter(({ setting }) => !IN_RULE_WORDS.includes(setting) && !setting.includes(".@codec.")).flatMap(rows);
+}
+
+/** What a run does, as the end of a sentence. */
+export function sends({ text, runs }) {
+  const letters = [...(text ?? "")];
+  const shown = letters.length > QUOTED_MAX ? `${letters.slice(0, QUOTED_MAX).join("")}…` : text;
+  return shown ? `sends “\u2068${shown}\u2069”` : `starts ${runs}`;
+}
+
+/** What a schedule does next. */
+export function nextEffect(side) {
+  if (side.paused) return "Nothing is sent until it is resumed.";
+  return side.next.length ? `On ${dueText(side.next[0])} it ${sends(side)}.` : "It is never due again.";
+}
+
+/** The choice that keeps new times from repeating a run of the present period. */
+export const nextPeriodChoice = (period) =>
+  checked("next_period", `Leave that run out, so that none is repeated ${period}`);
+
+const checked = (name, label) =>
+  h("label", { class: "choice" }, h("input", { type: "checkbox", name, checked: true }), label);
+
+export const readPreview = (path, body = {}) => post(`${path}/preview`, body).catch(withoutEffect);
+
+/** The details of a question, from the preview of an action or an undo.
+ *
+ * @param {any} preview
+ * @param {object} [options]
+ * @param {boolean} [options.isUntil] the pause ends at a time that the question asks for
+ * @param {boolean} [options.stops] it stops a schedule, even if that is stopped already
+ * @param {boolean} [options.mayStopRuns] its request can stop the runs of what it stops */
+export function previewDetails(preview, { isUntil = false, stops = false, mayStopRuns = true } = {}) {
+  const { schedules, count, left, left_count: leftCount, warnings, warning_count: warningCount } = preview;
+  const isOne = count === 1 && !leftCount;
+  const table = isOne
+    ? beforeAndAfter(rowsOfOne(schedules[0], isUntil), effectOfOne(schedules[0], isUntil))
+    : count > 0 && beforeAndAfter(rowsOfMany(preview, isUntil), effectOfMany(preview, isUntil));
+  const stopsOne = ({ before, after }) => before && (!after || isPaused(after) > isPaused(before));
+  const isStopping = mayStopRuns && (stops || schedules.some(stopsOne));
+  return [
+    table || h("p", { class: "effect" }, "Nothing would change."),
+    leftCount > 0 && [
+      h("p", null, `${plural(leftCount, "schedule stays as it is", "schedules stay as they are")}:`),
+      list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
+    ],
+    warningLines(warnings),
+    warningCount > warnings.length && h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
+    preview.repeats && nextPeriodChoice("in the same period"),
+    unendedRuns(preview, isStopping),
+    isStopping && checked("stop_runs", "Also stop what is under way, such as a send that waits for its retry"),
+  ];
+}
+
+/** The runs that have not ended. */
+export function unendedRuns({ unended, unended_count: count }, isStopping = true) {
+  if (!count) return isStopping && h("p", { class: "quiet" }, "No run is under way at the moment.");
+  const run = (each) => [each.name && [h("bdi", null, each.title || each.name), ", "], `${each.due_text} `, badge(each.state)];
+  const remark = isStopping ? "" : ", and will go on unchanged";
+  return [h("p", { class: isStopping ? "bad" : "quiet" }, `${plural(count, "run has", "runs have")} not ended${remark}:`), list(unended, count, run)];
+}
+
+const list = (shown, count, item) =>
+  h(
+    "ul",
+    { class: "listed" },
+    shown.map((each) => h("li", null, item(each))),
+    count > shown.length && h("li", null, `and ${formatNumber(count - shown.length)} more`),
+  );
+
+export const isPaused = (side) => Boolean(side.paused || side.paused_until_unix_ms);
+
+function stateOf(side) {
+  if (!side) return "removed";
+  if (!isPaused(side)) return "active";
+  return side.paused ? "paused" : ["paused until ", absoluteTime(side.paused_until_unix_ms, side.zone), ` in ${side.zone}`];
+}
+
+const stateAfter = ({ before, after }, isUntil) =>
+  isUntil && !before.paused ? "paused until the time below" : stateOf(after);
+
+function rowsOfOne(row, isUntil) {
+  const { before, after, changes } = row;
+  const settings = changeRows(changes.filter((each) => each.setting !== "paused"));
+  const next = (side) => dueList(side?.next ?? [], 3, "none");
+  const isTextShown = settings.some(([, , fresh]) => fresh === after.text);
+  return [
+    ["State", stateOf(before), stateAfter(row, isUntil)],
+    (before ?? after)?.text && !isTextShown && ["Message", before?.text, after?.text],
+    ...settings,
+    before?.rule_words !== after?.rule_words && ["When", before?.rule_words, after?.rule_words],
+    ["Next", next(before), isUntil && !before.paused ? "from that time on" : next(after)],
+  ];
+}
+
+function effectOfOne({ what, before, after }, isUntil) {
+  if (what === "run") return `It ${sends(before)} now.`;
+  if (what === "stop runs") return "The run that the action has started is stopped, unless it has ended.";
+  if (!after) return "Nothing is sent any more. It can be restored.";
+  return isUntil && !before.paused ? `Nothing is sent until then. Afterwards it ${sends(after)} again.` : nextEffect(after);
+}
+
+function rowsOfMany({ schedules, count }, isUntil) {
+  const cell = (row, side, at) => {
+    const state = at === 2 ? stateAfter(row, isUntil) : stateOf(side);
+    const settings = changeRows(row.changes.filter((each) => each.setting !== "paused"));
+    const next = side?.next[0] && !(isUntil && at === 2) && `, next on ${dueText(side.next[0])}`;
+    const lines = settings.map((each) => `${each[0]}: ${each[at]}`);
+    if (!lines.length && side?.text && !side.paused) lines.push(side.text);
+    return [state, next, lines.map((line) => h("small", { dir: "auto" }, line))];
+  };
+  return [
+    ...schedules.map((row) => [h("bdi", null, row.title || row.name), cell(row, row.before, 1), cell(row, row.after, 2)]),
+    count > schedules.length && [`and ${formatNumber(count - schedules.length)} more`, "", ""],
+  ];
+}
+
+function effectOfMany({ schedules: [{ what }], count }, isUntil) {
+  const these = count === 1 ? "this schedule" : `these ${formatNumber(count)} schedules`;
+  const effects = {
+    pause: isUntil
+      ? `Nothing of ${these} is sent until then. A longer pause stays as it is.`
+      : `Nothing of ${these} is sent until you resume or undo this.`,
+    remove: `Nothing of ${these} is sent any more. One undo brings all back.`,
+    resume: `From its next due time on, each of ${these} is sent again.`,
+    skip: `Each of ${these} leaves out one due time.`,
+    run: `Each of ${these} is sent now.`,
+    "stop runs": "The runs that the action has started are stopped, unless they have ended.",
+  };
+  return effects[what] ?? `From now on, ${these} will be sent as under “After”. What has gone out cannot be taken back.`;
+}
