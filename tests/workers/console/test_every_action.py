@@ -134,7 +134,7 @@ def test_a_schedule_is_created_run_paused_removed_and_restored(served: Served, p
     page.type("[name=job]", "report")
     page.confirm("form button", "Create")
     page.wait_for("#main", "Every 2 h")
-    page.click(".head button:nth-last-child(2)", "Pause")  # not "Pause until"
+    page.confirm(".head button", "Pause")
     page.confirm("button", "Resume")
     page.wait_for(".history", "3. resume")
     page.click("button", "Run now")
@@ -142,17 +142,20 @@ def test_a_schedule_is_created_run_paused_removed_and_restored(served: Served, p
     page.wait_for("h1", "report")  # the job it enqueued
     assert counts(served, "default") == {State.READY: 1}
     page.open(f"{served.address}/schedules")
-    page.click("td button", "Pause")
+    page.confirm("td button", "Pause")
     page.confirm("td button", "Resume")
     page.wait_for("td button", "Pause")
     page.click("td a", "r")
-    page.confirm("button", "Restore version 2")
-    page.wait_for(".history", "6. undo")
+    page.type("[name=every]", "3")
+    page.confirm("form button", "Save")
+    page.confirm("button", "Restore version 1")
+    page.wait_for(".history", "7. undo")
     page.click("button", "Remove")
     page.click("dialog button", "Remove")
+    page.wait_for("main", "This schedule was removed")
     page.confirm("button", "Restore")
     page.wait_for("button", "Run now")
-    edits = ["set", "pause", "resume", "pause", "resume", "undo", "remove", "undo"]
+    edits = ["set", "pause", "resume", "pause", "resume", "set", "undo", "remove", "undo"]
     assert served.do(history) == edits
 
 

@@ -121,7 +121,7 @@ def test_a_schedule_is_changed_and_the_change_is_undone(served: Served, page: Pa
     page.type("input[name=line]", "45 6 * * *")
     page.wait_for(".due li", "06:45")
     page.confirm("form button", "Save")
-    page.wait_for(".changes", "45 6 * * *")
+    page.wait_for(".changes", "06:45")
     assert served.do(rule) == "cron 45 6 * * * Europe/Berlin"
     page.confirm("button", "Undo the last edit")
     page.wait_for(".history", "3. undo")

@@ -138,11 +138,11 @@ def test_a_push_is_skipped_and_paused_until_a_time(shop, page):
     page.wait_for("#message", "is skipped for “早安” (greeting)")
     assert stored(shop, "greeting").next_unix_ms == second
     page.confirm("button", "Take back")
-    page.wait_for(".history", "unskip")
+    page.wait_for(".history", "skips taken back")
     assert stored(shop, "greeting").next_unix_ms == first
     page.click("button", "Pause until")
     page.choose("[name=until]", "2100-01-01T08:00")
-    page.click("dialog button", "Pause until then")
+    page.click("dialog button", "Pause until")
     page.wait_for("h1", "paused")
     assert stored(shop, "greeting").paused_until_unix_ms == 4_102_444_800_000
     page.confirm("button", "Resume")
@@ -186,7 +186,7 @@ def test_a_push_that_has_gone_out_is_moved_without_a_second_one(shop, page):
     page.click("form button", "Save")
     page.wait_for("dialog", "It has run today already")
     page.click("dialog button", "Save")
-    page.wait_for(".history", "2. set")
+    page.wait_for(".history", "2. edited")
     following = datetime.fromtimestamp(stored(shop, "daily").next_unix_ms / 1000, now.tzinfo)
     assert f"{following:%F %R}" == f"{now + timedelta(1):%F} 23:30"
 

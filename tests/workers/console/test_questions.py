@@ -78,14 +78,15 @@ def test_an_edit_behind_the_question_is_not_undone_removed_or_run(page, served):
     edit("all")
     page.open(f"{served.address}/schedules/push")
     questions = {
-        "Undo the last edit": "'all' -> 'staff'", "Restore version 1": "-> 'staff'",
-        "Run now": "Run send", "Resume": "Resume schedule push?", "Remove": "Remove schedule push?",
+        "Undo the last edit": "staff", "Restore version 1": "staff",
+        "Run now": "Run schedule push now?",
+        "Resume": "Resume schedule push?", "Remove": "Remove schedule push?",
     }  # fmt: skip
     for number, (label, question) in enumerate(questions.items(), 3):
         page.click("button", label)
         page.wait_for("dialog", question)
         edit(label)
-        page.wait_for(".history", f"{number}. set")
+        page.wait_for(".history", f"{number}. edited")
         page.click("dialog button", label)
         page.wait_for("#message", "was edited meanwhile")
         page.click("#message button")

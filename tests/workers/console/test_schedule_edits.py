@@ -243,7 +243,7 @@ def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page
     def make(edit):
         fill(edit)
         page.confirm("form button", "Save")
-        page.wait_for(".history", "2. set")
+        page.wait_for(".history", "2. edited")
 
     _check(served.do, make, [each for each in EDITS if each.field])
     fill(EDITS[2])
@@ -251,4 +251,4 @@ def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page
     page.wait_for("dialog", "not saved, and do not apply")
     page.run("document.querySelector('dialog').close()")
     page.confirm("form button", "Save")
-    page.wait_for(".history", "3. set")
+    page.wait_for(".history", "3. edited")

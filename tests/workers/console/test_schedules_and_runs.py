@@ -99,7 +99,7 @@ def test_typed_fields_change_nothing_that_they_cannot_express(shop, page):
     page.type("[name='args.discount_percent']", str(2**60 + 1))
     page.click("[data-key=with_sound] button", "Use default")
     page.confirm("form button", "Save")
-    page.wait_for(".history", "2. set")
+    page.wait_for(".history", "2. edited")
     del args["with_sound"]
     saved = schedules(shop, "find", "odd").schedule
     assert saved.job.args == args | {"audience": "staff", "discount_percent": 2**60 + 1}
@@ -115,7 +115,7 @@ def test_monthly_days_and_an_interval_are_picked_in_the_zone_of_the_schedule(sho
     page.click("button", "Add a time")
     page.choose("[aria-label='Time 2']", "17:30")
     page.confirm("form button", "Save")
-    page.wait_for(".history", "2. set")
+    page.wait_for(".history", "2. edited")
     assert schedules(shop, "find", "kinds").schedule.rule == Cron("30 9,17 15 * *", ZONE)
     page.choose("[name=type]", "every")
     page.choose("[name=unit]", "weeks")

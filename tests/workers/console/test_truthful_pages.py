@@ -33,6 +33,9 @@ def test_a_double_click_pauses_one_schedule_and_the_rows_stay(served, page):
     page.open(f"{served.address}/schedules?paused=false")
     place = page.centre("td button", "Pause")
     page.press_mouse(*place)
+    page.wait_for("dialog", "Pause schedule b?")
+    page.run("document.querySelector('dialog .strong').click()")  # the pointer stays on the row
+    page.press_mouse(*place, count=2)
     page.wait_for("#message", "Pause: done for schedule b")
     add(served, "a")
     page.until(f"{ROWS} === 'b,c,d,a'")
@@ -93,6 +96,7 @@ def test_a_draft_outlasts_a_pause_a_reload_and_edits_of_other_settings(served, p
     page.run(
         "[...document.querySelectorAll('button')].find((it) => it.innerText === 'Pause').click()"
     )
+    page.click("dialog button", "Pause")
     page.wait_for("button", "Resume")
     do(served, lambda it: it.edit("offer", cron="0 10 1 1 *", args={"audience": "staff"}))
     page.open(f"{served.address}/schedules/offer")
@@ -118,7 +122,7 @@ def test_changes_of_the_same_setting_need_a_choice(served, page):
     page.click("[data-key='conflict title'] button", "Take theirs")
     page.click("[data-key='conflict args.text'] button", "Keep mine")
     page.confirm("form button", "Save")
-    page.wait_for(".history", "3. set")
+    page.wait_for(".history", "3. edited")
     saved = do(served, lambda it: it.find("offer")).schedule
     assert (saved.title, saved.job.args["text"]) == ("Their title", "mine")
 

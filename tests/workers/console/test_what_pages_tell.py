@@ -58,7 +58,7 @@ def test_an_edit_on_the_page_outlasts_a_deployment(shop, page):
     page.open(f"{shop.address}/schedules/morning")
     page.choose("[name=time]", "11:30")
     page.confirm("form button", "Save")
-    page.wait_for(".history", "2. set")
+    page.wait_for(".history", "2. edited")
     deploy()
     page.open(f"{shop.address}/schedules/morning")
     page.wait_for(".facts", "At 11:30")

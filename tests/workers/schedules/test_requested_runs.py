@@ -27,7 +27,9 @@ from coord.workers.schedules import requested_runs
 from coord.workers.schedules.firing import read_schedule
 from coord.workers.schedules.manual_runs import site_of
 from coord.workers.schedules.requested_runs import RunRequest, RunRequestChore
+from coord.workers.schedules.requested_stops import StopRequest
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.unended import ALL_RUNS
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 GOLDEN = Path(__file__).parents[2] / "golden" / "run-request-1.json"
@@ -156,3 +158,39 @@ def test_a_request_is_read_as_it_was_written() -> None:
     assert msgspec.json.decode(GOLDEN.read_bytes(), type=RunRequest) == RunRequest(
         Interval(5, Cause.RUN, params={"to": "me"}), True, "http.a.", "http.a.b"
     )
+
+
+def test_the_role_stops_the_runs_of_its_own_schedules_and_undoes_that(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "mia") as mia,
+            acting(endpoints, "operator", "push-wrong", "push-too", "invoices") as operator,
+        ):
+            names = ["push-wrong", "push-too", "invoices"]
+            await operator.act_on_many("run", names)
+            done = await mia.act_on_many("remove", names, stop_runs=True)
+            assert (done.done, [*done.failed], done.warnings) == ((*names[:2],), names[2:], ())
+            with pytest.raises(Refused):
+                await mia.stop_runs("invoices")
+            assert [len(await mia.unended(name)) for name in names] == [0, 0, 1]
+            assert (await mia.undo_action(done.id)).done == done.done
+
+    asyncio.run(work())
+
+
+def test_a_request_to_stop_counts_only_from_an_editor(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "operator", "payroll", "push-later") as operator,
+            acting(endpoints, "signaller") as signaller,
+            acting(endpoints, "mia") as mia,
+        ):
+            await operator.act_on_many("run", ["payroll", "push-later"])
+            request = msgspec.json.encode(StopRequest(ALL_RUNS, "no editor"))
+            await signaller.client.put(signaller.places.receipts_of("payroll") + b"stop.x", request)
+            assert (await mia.stop_runs("push-later")).cancelled == 1  # answered after that one
+            assert len(await operator.unended("payroll")) == 1
+
+    asyncio.run(work())

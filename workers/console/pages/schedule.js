@@ -24,7 +24,16 @@ import { draftPlace } from "./drafts.js";
 import { plural } from "./format.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
-import { apiPath, nameOf, pauseBadge, pauseOrResume, pauseUntilButton, runButton, stopRunsButton, switchButton } from "./schedule_actions.js";
+import {
+  apiPath,
+  nameOf,
+  pauseBadge,
+  pauseOrResume,
+  pauseUntilButton,
+  runButton,
+  stopRunsButton,
+  switchButton,
+} from "./schedule_actions.js";
 import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
@@ -94,7 +103,10 @@ async function newOrStored(query) {
 function firstDraft(schedule, query) {
   const made = new Draft(schedule);
   if (schedule.like && schedule.title)
-    made.set("title", [...(query.has("once") ? `Once: ${schedule.title}` : `Copy of ${schedule.title}`)].slice(0, TITLE_MAX).join(""));
+    made.set(
+      "title",
+      [...(query.has("once") ? `Once: ${schedule.title}` : `Copy of ${schedule.title}`)].slice(0, TITLE_MAX).join(""),
+    );
   if (schedule.isNew && query.has("once")) {
     made.set("type", "now");
     made.set("forget", ONCE_KEPT_DAYS);
@@ -140,7 +152,7 @@ async function previewOf(current) {
 }
 
 export function view(data, route, tools) {
-  const { refresh, go } = tools;
+  const { refresh } = tools;
   const history = () => historyList(data, (to) => restore(`Restore version ${to}`, data, to, refresh));
   if (data.removed) {
     const last = data.history.findLast((each) => !each.removed);
@@ -168,7 +180,10 @@ export function view(data, route, tools) {
   const parts = [editor(data, tools), runGrid(data, data.grid, data.activity.backfill, tools)];
   const skipped = data.state.skipped_in_a_row;
   return [
-    pageHeader([h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)], pauseOrResume(data, refresh, "strong")),
+    pageHeader(
+      [h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)],
+      pauseOrResume(data, refresh, "strong"),
+    ),
     h(
       "section",
       null,
@@ -211,7 +226,8 @@ function summary(data, refresh) {
 
 function otherActions(data, { refresh, go }) {
   const copy = (label, query) =>
-    isAllowed("/api/v1/schedules") && h("a", { class: "button plain", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
+    isAllowed("/api/v1/schedules") &&
+    h("a", { class: "button plain", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
   const unsaved = isUnsaved() ? "Your changes in the form are not saved, and do not apply." : "";
   return [
     skipButton(data, refresh),
@@ -245,13 +261,18 @@ function skipButton(data, refresh) {
   if (!next || data.paused) return null;
   const [when, following] = [dueText(next), data.next[1]];
   const effect = following ? `On ${dueText(following)} it ${sends(data)} again.` : "It is never due again.";
-  return switchButton("skip", data, { due: next.there }, {
-    question: `Skip ${subject} on ${when}?`,
-    details: () => beforeAndAfter([[when, `it ${sends(data)}`, "nothing is sent"]], effect),
-    done: `${when} is skipped for ${subject}`,
-    style: "plain",
-    onDone: refresh,
-  });
+  return switchButton(
+    "skip",
+    data,
+    { due: next.there },
+    {
+      question: `Skip ${subject} on ${when}?`,
+      details: () => beforeAndAfter([[when, `it ${sends(data)}`, "nothing is sent"]], effect),
+      done: `${when} is skipped for ${subject}`,
+      style: "plain",
+      onDone: refresh,
+    },
+  );
 }
 
 function skips(data, refresh) {

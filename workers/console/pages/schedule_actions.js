@@ -1,7 +1,16 @@
 // What the list of schedules and the page of one schedule both offer and say.
 
 import { labelOf, valueText } from "./argument_fields.js";
-import { absoluteTime, actionButton, askToConfirm, badge, beforeAndAfter, change, errorText, notify } from "./components.js";
+import {
+  absoluteTime,
+  actionButton,
+  askToConfirm,
+  badge,
+  beforeAndAfter,
+  change,
+  errorText,
+  notify,
+} from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
 import { isPaused, previewDetails, readPreview, sends, unendedRuns } from "./schedule_questions.js";
@@ -29,12 +38,18 @@ export function pauseBadge({ paused, paused_until_unix_ms: until }, where = unde
     : null;
 }
 
-const timeField = (label, name) => h("label", null, label, h("input", { type: "datetime-local", name, required: true }));
-const reasonField = () => h("label", null, "Reason, for the history", h("input", { name: "why", maxlength: 1000, dir: "auto" }));
+const timeField = (label, name) =>
+  h("label", null, label, h("input", { type: "datetime-local", name, required: true }));
+const reasonField = () =>
+  h("label", null, "Reason, for the history", h("input", { name: "why", maxlength: 1000, dir: "auto" }));
 
 /** The details of the question before an action; with `where`, it asks for the end of a pause in that zone. */
 export async function actionDetails(action, names, where = "") {
-  const preview = await readPreview(BULK, { action, names });
+  const preview = await readPreview(
+    names.length === 1 ? `schedule ${names[0]}` : plural(names.length, "schedule"),
+    BULK,
+    { action, names },
+  );
   return [
     previewDetails(preview, { isUntil: Boolean(where), stops: ["pause", "remove"].includes(action) }),
     where && timeField(`Due again from this time on, in ${where}`, "until"),
@@ -61,11 +76,16 @@ export function pauseUntilButton(schedule, refresh, style = "") {
   const [subject, where] = [nameOf(schedule), schedule.rule.zone];
   const options = { subject, style, onDone: refresh };
   if (!isPaused(schedule))
-    return actionButton("Pause until…", `${apiPath(schedule)}/pause`, {}, {
-      question: `Pause ${subject} until when?`,
-      details: () => actionDetails("pause", [schedule.name], where),
-      ...options,
-    });
+    return actionButton(
+      "Pause until…",
+      `${apiPath(schedule)}/pause`,
+      {},
+      {
+        question: `Pause ${subject} until when?`,
+        details: () => actionDetails("pause", [schedule.name], where),
+        ...options,
+      },
+    );
   const details = () => [
     beforeAndAfter(
       [["State", pauseBadge(schedule, where), "paused until the time below"]],
@@ -73,11 +93,16 @@ export function pauseUntilButton(schedule, refresh, style = "") {
     ),
     timeField(`Due again from this time on, in ${where}`, "at"),
   ];
-  return actionButton("Resume later…", `${apiPath(schedule)}/resume`, { revision: schedule.revision }, {
-    question: `When is ${subject} to resume?`,
-    details,
-    ...options,
-  });
+  return actionButton(
+    "Resume later…",
+    `${apiPath(schedule)}/resume`,
+    { revision: schedule.revision },
+    {
+      question: `When is ${subject} to resume?`,
+      details,
+      ...options,
+    },
+  );
 }
 
 /** `remark` is added to the question. A row of the list has only the texts among the arguments. */
@@ -87,14 +112,19 @@ export function runButton(schedule, onDone, style = "", remark = "") {
     .filter(([name]) => !name.startsWith("@codec."))
     .map(([name, value]) => [labelOf(name), valueText(value)]);
   const effect = `It ${sends(schedule)} now, ${isPaused(schedule) ? "although it is paused" : "in addition to its due times"}.`;
-  return actionButton("Run now", `${apiPath(schedule)}/run`, { revision: schedule.revision }, {
-    question: `Run ${nameOf(schedule)} now?`,
-    details: () => beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
-    subject: nameOf(schedule),
-    done: `A run of ${nameOf(schedule)} is started`,
-    style,
-    onDone,
-  });
+  return actionButton(
+    "Run now",
+    `${apiPath(schedule)}/run`,
+    { revision: schedule.revision },
+    {
+      question: `Run ${nameOf(schedule)} now?`,
+      details: () => beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
+      subject: nameOf(schedule),
+      done: `A run of ${nameOf(schedule)} is started`,
+      style,
+      onDone,
+    },
+  );
 }
 
 export function stopRunsButton(schedule, refresh) {
@@ -106,13 +136,18 @@ export function stopRunsButton(schedule, refresh) {
     ),
     unendedRuns({ unended: unended.slice(-10), unended_count: unended.length }),
   ];
-  return actionButton("Stop its runs", `${apiPath(schedule)}/stop-runs`, {}, {
-    question: `Stop the runs of ${nameOf(schedule)}?`,
-    details,
-    subject: nameOf(schedule),
-    style: "small",
-    onDone: refresh,
-  });
+  return actionButton(
+    "Stop its runs",
+    `${apiPath(schedule)}/stop-runs`,
+    {},
+    {
+      question: `Stop the runs of ${nameOf(schedule)}?`,
+      details,
+      subject: nameOf(schedule),
+      style: "small",
+      onDone: refresh,
+    },
+  );
 }
 
 /** Ask, and then act on many schedules; return the answer, or null if nothing was sent. */
@@ -129,10 +164,20 @@ export function reported(label, answer) {
   const [[leftName, why] = []] = Object.entries(left);
   const more = (count) => (count > 1 ? ` (and ${formatNumber(count - 1)} more)` : "");
   const remarks = [
-    failed.length > 0 && errorText({ outcome: failed[0].outcome, message: failed[0].error }, failed[0].name) + more(failed.length),
+    failed.length > 0 &&
+      errorText({ outcome: failed[0].outcome, message: failed[0].error }, failed[0].name) + more(failed.length),
     leftName && `${leftName} stays as it is${more(Object.keys(left).length)}: ${why}`,
     warnings.length > 0 && warnings[0] + more(warnings.length),
   ].filter(Boolean);
-  notify([`${label}: done for ${plural(done.length, "schedule")}`, ...remarks].join(". "), remarks.length ? "bad" : "good");
+  notify(
+    [`${label}: done for ${plural(done.length, "schedule")}`, ...remarks].join(". "),
+    remarks.length ? "bad" : "good",
+  );
   return answer;
+}
+
+/** Ask until when to pause; return the time as the API takes it, or null. `where` names its zone. */
+export async function askUntil(subject, where) {
+  const field = timeField(`Due again from this time on, in ${where}`, "until");
+  return (await askToConfirm(`Pause ${subject} until when?`, "Pause until then", field))?.until ?? null;
 }

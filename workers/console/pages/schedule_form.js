@@ -119,18 +119,19 @@ export function scheduleForm(draft, { signature, suggestedName }, { onChange, on
         ),
       ),
     ),
-    part("In the console",
-    row(
-      field("Title of the schedule", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
-      schedule.isNew &&
-        field("Name, for links and programs", "name", {
-          placeholder: suggestedName,
-          pattern: "[A-Za-z0-9_.@\\-]+",
-          title: "Letters, digits or any of _ . @ -",
-        }),
+    part(
+      "In the console",
+      row(
+        field("Title of the schedule", "title", { maxlength: 200, dir: "auto", placeholder: "in any language" }),
+        schedule.isNew &&
+          field("Name, for links and programs", "name", {
+            placeholder: suggestedName,
+            pattern: "[A-Za-z0-9_.@\\-]+",
+            title: "Letters, digits or any of _ . @ -",
+          }),
+      ),
+      area("Description", "description"),
     ),
-    area("Description", "description"),
-),
     Object.keys(draft.conflicts).map((name) => conflict(draft, name, onChange)),
     mayEdit
       ? h(

@@ -15,7 +15,11 @@ const VERBS = {
 };
 
 /** Who made an edit, when, and why. */
-export const signature = (edit) => [absoluteTime(edit.at_unix_ms), ` by ${edit.by || edit.user || "?"}`, edit.why && `: ${edit.why}`];
+export const signature = (edit) => [
+  absoluteTime(edit.at_unix_ms),
+  ` by ${edit.by || edit.user || "?"}`,
+  edit.why && `: ${edit.why}`,
+];
 
 /** The edits, newest first. `restore` returns the button for the number of a version. */
 export function historyList({ history, removed }, restore) {
@@ -45,5 +49,12 @@ function changeList({ settings, times, stops }) {
     ...rows.map(([label, old, fresh]) => [`${label}: `, h("bdi", null, old), " → ", h("bdi", null, fresh)]),
     ...stops.map(sentence),
   ];
-  return lines.length > 0 && h("ul", { class: "changes" }, lines.map((each) => h("li", null, each)));
+  return (
+    lines.length > 0 &&
+    h(
+      "ul",
+      { class: "changes" },
+      lines.map((each) => h("li", null, each)),
+    )
+  );
 }

@@ -50,8 +50,10 @@ export function comparison(preview, settings, schedule, schema, defaults) {
       : `It ${sends(preview)} in a few seconds, once.`;
   return [
     beforeAndAfter(before ? rows : rows.map(([label, , fresh]) => [label, fresh]), effect),
-    before && h("p", { class: "quiet" }, "Everything else stays as it is.", schedule.paused && " The schedule stays paused."),
-    unended > 0 && h("p", { class: "bad" }, `${plural(unended, "run has", "runs have")} not ended, and will go on unchanged.`),
+    before &&
+      h("p", { class: "quiet" }, "Everything else stays as it is.", schedule.paused && " The schedule stays paused."),
+    unended > 0 &&
+      h("p", { class: "bad" }, `${plural(unended, "run has", "runs have")} not ended, and will go on unchanged.`),
     warningLines(warnings),
   ];
 }

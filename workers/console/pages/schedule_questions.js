@@ -1,8 +1,8 @@
 // The questions about schedules: a table of before and after, and what will be sent.
 
-import { post, withoutEffect } from "./api.js";
+import { withoutEffect } from "./api.js";
 import { changedMembers, labelOf, valueText } from "./argument_fields.js";
-import { absoluteTime, badge, beforeAndAfter } from "./components.js";
+import { absoluteTime, badge, beforeAndAfter, change } from "./components.js";
 import { formatDay } from "./dates.js";
 import { h } from "./dom.js";
 import { formatClock, formatDuration, formatNumber, formatWeekday, plural, zone } from "./format.js";
@@ -47,7 +47,7 @@ export const movesIt = (changes) => changes.some((each) => IN_RULE_WORDS.include
 
 /** Changed settings other than the times, as [label, before, after]. `sent` are the settings before their encoding. */
 export function changeRows(changes, sent = {}, schema = null) {
-  const row = ([label, old, fresh, words]) => {
+  const row = (label, old, fresh, words) => {
     const text = typeof old !== typeof fresh && words(old) === words(fresh) ? toJson : words; // such as 1 and "1"
     return [label, text(old), text(fresh)];
   };
@@ -56,10 +56,14 @@ export function changeRows(changes, sent = {}, schema = null) {
     const plain = sent[group]?.[name.join(".")];
     const fresh = isEncoded(stored) && plain !== undefined ? plain : stored;
     if (group === "args")
-      return changedMembers(schema, name.join("."), old, fresh).map(([path, ...rest]) => row([labelOf(path), ...rest]));
-    return [row([LABELS[setting] ?? labelOf(setting.replace(/_ms$/, "")), old, fresh, WORDS[setting] ?? valueText])];
+      return changedMembers(schema, name.join("."), old, fresh).map(([path, was, is, words]) =>
+        row(labelOf(path), was, is, words),
+      );
+    return [row(LABELS[setting] ?? labelOf(setting.replace(/_ms$/, "")), old, fresh, WORDS[setting] ?? valueText)];
   };
-  return changes.filter(({ setting }) => !IN_RULE_WORDS.includes(setting) && !setting.includes(".@codec.")).flatMap(rows);
+  return changes
+    .filter(({ setting }) => !IN_RULE_WORDS.includes(setting) && !setting.includes(".@codec."))
+    .flatMap(rows);
 }
 
 /** What a run does, as the end of a sentence. */
@@ -82,7 +86,7 @@ export const nextPeriodChoice = (period) =>
 const checked = (name, label) =>
   h("label", { class: "choice" }, h("input", { type: "checkbox", name, checked: true }), label);
 
-export const readPreview = (path, body = {}) => post(`${path}/preview`, body).catch(withoutEffect);
+export const readPreview = (subject, path, body = {}) => change(subject, `${path}/preview`, body).catch(withoutEffect);
 
 /** The details of a question, from the preview of an action or an undo.
  *
@@ -106,7 +110,8 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
       list(left, leftCount, (each) => [h("bdi", null, each.title || each.name), `: ${each.why}`]),
     ],
     warningLines(warnings),
-    warningCount > warnings.length && h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
+    warningCount > warnings.length &&
+      h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
     preview.repeats && nextPeriodChoice("in the same period"),
     unendedRuns(preview, isStopping),
     isStopping && checked("stop_runs", "Also stop what is under way, such as a send that waits for its retry"),
@@ -116,9 +121,16 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
 /** The runs that have not ended. */
 export function unendedRuns({ unended, unended_count: count }, isStopping = true) {
   if (!count) return isStopping && h("p", { class: "quiet" }, "No run is under way at the moment.");
-  const run = (each) => [each.name && [h("bdi", null, each.title || each.name), ", "], `${each.due_text} `, badge(each.state)];
+  const run = (each) => [
+    each.name && [h("bdi", null, each.title || each.name), ", "],
+    `${each.due_text} `,
+    badge(each.state),
+  ];
   const remark = isStopping ? "" : ", and will go on unchanged";
-  return [h("p", { class: isStopping ? "bad" : "quiet" }, `${plural(count, "run has", "runs have")} not ended${remark}:`), list(unended, count, run)];
+  return [
+    h("p", { class: isStopping ? "bad" : "quiet" }, `${plural(count, "run has", "runs have")} not ended${remark}:`),
+    list(unended, count, run),
+  ];
 }
 
 const list = (shown, count, item) =>
@@ -134,7 +146,9 @@ export const isPaused = (side) => Boolean(side.paused || side.paused_until_unix_
 function stateOf(side) {
   if (!side) return "removed";
   if (!isPaused(side)) return "active";
-  return side.paused ? "paused" : ["paused until ", absoluteTime(side.paused_until_unix_ms, side.zone), ` in ${side.zone}`];
+  return side.paused
+    ? "paused"
+    : ["paused until ", absoluteTime(side.paused_until_unix_ms, side.zone), ` in ${side.zone}`];
 }
 
 const stateAfter = ({ before, after }, isUntil) =>
@@ -158,7 +172,9 @@ function effectOfOne({ what, before, after }, isUntil) {
   if (what === "run") return `It ${sends(before)} now.`;
   if (what === "stop runs") return "The run that the action has started is stopped, unless it has ended.";
   if (!after) return "Nothing is sent any more. It can be restored.";
-  return isUntil && !before.paused ? `Nothing is sent until then. Afterwards it ${sends(after)} again.` : nextEffect(after);
+  return isUntil && !before.paused
+    ? `Nothing is sent until then. Afterwards it ${sends(after)} again.`
+    : nextEffect(after);
 }
 
 function rowsOfMany({ schedules, count }, isUntil) {
@@ -171,7 +187,11 @@ function rowsOfMany({ schedules, count }, isUntil) {
     return [state, next, lines.map((line) => h("small", { dir: "auto" }, line))];
   };
   return [
-    ...schedules.map((row) => [h("bdi", null, row.title || row.name), cell(row, row.before, 1), cell(row, row.after, 2)]),
+    ...schedules.map((row) => [
+      h("bdi", null, row.title || row.name),
+      cell(row, row.before, 1),
+      cell(row, row.after, 2),
+    ]),
     count > schedules.length && [`and ${formatNumber(count - schedules.length)} more`, "", ""],
   ];
 }
@@ -188,5 +208,7 @@ function effectOfMany({ schedules: [{ what }], count }, isUntil) {
     run: `Each of ${these} is sent now.`,
     "stop runs": "The runs that the action has started are stopped, unless they have ended.",
   };
-  return effects[what] ?? `From now on, ${these} will be sent as under “After”. What has gone out cannot be taken back.`;
+  return (
+    effects[what] ?? `From now on, ${these} will be sent as under “After”. What has gone out cannot be taken back.`
+  );
 }

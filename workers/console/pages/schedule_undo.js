@@ -1,14 +1,29 @@
 // What can be taken back: the actions on many schedules, and the removed schedules.
 
 import { get, isAllowed } from "./api.js";
-import { absoluteTime, actionButton, askToConfirm, change, emptyText, errorText, isSecondClick, link, notify, table } from "./components.js";
+import {
+  absoluteTime,
+  actionButton,
+  askToConfirm,
+  change,
+  emptyText,
+  errorText,
+  isSecondClick,
+  link,
+  notify,
+  table,
+} from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
 import { actionDetails, apiPath, nameOf, reported } from "./schedule_actions.js";
 import { previewDetails, readPreview } from "./schedule_questions.js";
 
 const NAMES_SHOWN = 3;
-const STATES = { running: "still running", interrupted: "interrupted: done only in part", "rolled back": "failed, and changed nothing" };
+const STATES = {
+  running: "still running",
+  interrupted: "interrupted: done only in part",
+  "rolled back": "failed, and changed nothing",
+};
 
 export async function loadTaken(query) {
   const [shown, after] = [query.get("view"), query.get("after")];
@@ -33,11 +48,22 @@ function actionTable(actions, refresh) {
     undone
       ? "undone"
       : ["done", "interrupted"].includes(state) &&
-        undoActionButton(`/api/v1/schedule-actions/${id}/undo`, `Undo the ${what} of ${plural(count, "schedule")} by ${by || user}?`, refresh);
+        undoActionButton(
+          `/api/v1/schedule-actions/${id}/undo`,
+          `Undo the ${what} of ${plural(count, "schedule")} by ${by || user}?`,
+          refresh,
+        );
   return table(
     "Newest first",
     [
-      ["action", (each) => [each.what, STATES[each.state] && h("small", { class: "bad" }, STATES[each.state]), each.why && h("small", { dir: "auto" }, each.why)]],
+      [
+        "action",
+        (each) => [
+          each.what,
+          STATES[each.state] && h("small", { class: "bad" }, STATES[each.state]),
+          each.why && h("small", { dir: "auto" }, each.why),
+        ],
+      ],
       ["schedules", names, "long"],
       ["by", (each) => each.by || each.user],
       ["when", (each) => absoluteTime(each.at_unix_ms)],
@@ -53,7 +79,13 @@ function removedTable(schedules, count, refresh) {
   return table(
     `${plural(count, "removed schedule")}, newest first`,
     [
-      ["schedule", (each) => [link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)), h("small", null, each.rule_words)]],
+      [
+        "schedule",
+        (each) => [
+          link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)),
+          h("small", null, each.rule_words),
+        ],
+      ],
       ["text", (each) => h("bdi", null, each.text), "long"],
       ["removed by", (each) => [each.by, each.why && h("small", { dir: "auto" }, each.why)]],
       ["when", (each) => absoluteTime(each.at_unix_ms)],
@@ -63,22 +95,32 @@ function removedTable(schedules, count, refresh) {
   );
 }
 
-/** A button that shows what a version would change, and restores it unless somebody has edited the schedule since. */
+/** A button that shows what a version would change, and restores it unless somebody has edited the schedule since.
+ *
+ * @param {string} label
+ * @param {any} schedule
+ * @param {{to?: number, revision: number}} body
+ * @param {Record<string, any>} options those of `actionButton`, and a `remark` for the question */
 export function restoreButton(label, schedule, body, { remark = "", ...options } = {}) {
   const path = `${apiPath(schedule)}/undo`;
   const details = async () => {
-    const preview = await readPreview(path, { to: body.to });
+    const preview = await readPreview(nameOf(schedule), path, { to: body.to });
     return [previewDetails(preview, { mayStopRuns: false }), remark && h("p", null, remark)];
   };
   const what = body.revision && body.to ? `version ${body.to} of ${nameOf(schedule)}` : nameOf(schedule);
-  return actionButton(label, path, body, { question: `Restore ${what}?`, details, subject: nameOf(schedule), ...options });
+  return actionButton(label, path, body, {
+    question: `Restore ${what}?`,
+    details,
+    subject: nameOf(schedule),
+    ...options,
+  });
 }
 
 function undoActionButton(path, question, refresh) {
   const onclick = async (event) => {
     if (isSecondClick(event)) return;
     try {
-      const answers = await askToConfirm(question, "Undo", previewDetails(await readPreview(path)));
+      const answers = await askToConfirm(question, "Undo", previewDetails(await readPreview("the undo", path)));
       if (answers) reported("Undo", await change("the undo", path, answers));
     } catch (error) {
       notify(errorText(error), "bad");

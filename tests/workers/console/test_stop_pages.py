@@ -1,0 +1,81 @@
+"""Stopping a wrong push and taking back mistakes, in a browser."""
+
+from coord.workers import Cron, Job, Schedule, ScheduleStore, State
+from tests.workers.console.served import IN_BROWSER
+
+pytestmark = IN_BROWSER
+
+
+def do(served, work):
+    return served.do(lambda jobs: work(ScheduleStore(jobs.client, jobs.places)))
+
+
+def add(served, *names):
+    async def fill(store):
+        args = {"title": "Tea week", "text": "Everything for 10 euros", "audience": "regulars"}
+        for name in names:
+            rule = Cron("0 9 1 1 *", "Europe/Berlin")
+            await store.set(Schedule(name, Job("push", args), rule, title=f"Offer {name}"))
+
+    do(served, fill)
+
+
+def waiting(served):
+    return served.do(lambda jobs: jobs.counts("default"))[State.READY]
+
+
+def test_a_wrong_push_is_stopped_and_corrected_and_stays_paused(served, page):
+    add(served, "tea")
+    do(served, lambda it: it.edit("tea", args={"text": "Everything for 1 euro"}))
+    do(served, lambda it: it.run("tea"))
+    page.open(f"{served.address}/schedules/tea")
+    page.wait_for(".summary .sent", "Everything for 1 euro")
+    assert page.run("return document.querySelector('.head .acts').innerText") == "Pause"
+    page.click(".head button", "Pause")
+    page.wait_for("dialog", "1 run has not ended")
+    page.type("dialog [name=why]", "wrong price")
+    page.click("dialog button", "Pause")
+    page.wait_for(".summary", "wrong price")
+    assert waiting(served) == 0
+    page.click("button", "Undo the last edit")
+    page.wait_for("dialog td.after", "Everything for 10 euros")
+    page.wait_for("dialog .effect", "Nothing is sent until it is resumed")
+    page.click("dialog button", "Undo the last edit")
+    page.wait_for(".summary .sent", "Everything for 10 euros")
+    page.wait_for(".changes", "Text: Everything for 1 euro → Everything for 10 euros")
+    page.click("button", "Resume later")
+    page.choose("[name=at]", "2100-01-01T01:00")
+    page.click("dialog button", "Resume later")
+    page.wait_for("h1", "until")
+    assert do(served, lambda it: it.find("tea")).paused_until_unix_ms == 4_102_444_800_000
+    page.click("a", "Duplicate")
+    page.until("document.querySelector('[name=title]')?.value === 'Copy of Offer tea'")
+    assert page.complaints() == []
+
+
+def test_a_run_that_one_declines_to_stop_stays_in_sight(served, page):
+    add(served, "tea")
+    do(served, lambda it: it.run("tea"))
+    page.open(f"{served.address}/schedules/tea")
+    page.click("button", "Remove")
+    page.click("dialog [name=stop_runs]")
+    page.click("dialog button", "Remove")
+    page.wait_for("#message .bad", "1 run has not ended")
+    page.wait_for("main .bad", "can still send")
+    assert waiting(served) == 1
+    page.confirm("button", "Stop its runs")
+    page.wait_for("#message", "Stop its runs: done")
+    assert waiting(served) == 0
+
+
+def test_one_undo_in_the_activity_brings_back_many_but_no_later_one(served, page):
+    add(served, *(names := [f"cart-{number:02}" for number in range(13)]))
+    do(served, lambda it: it.act_on_many("remove", names, by="ann"))
+    do(served, lambda it: it.set(Schedule(names[0], Job("mine"), Cron("@yearly")), by="bob"))
+    page.open(f"{served.address}/activity?text=remove")
+    page.click("td button", "Undo")
+    page.wait_for("dialog", "cart-00: bob has edited it")
+    page.wait_for("dialog .effect", "these 12 schedules")
+    page.click("dialog button", "Undo")
+    page.wait_for("#message", "Undo: done for 12 schedules")
+    assert [it.schedule.runs for it in do(served, lambda it: it.list())] == ["mine"] + ["push"] * 12
