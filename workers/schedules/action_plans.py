@@ -66,6 +66,12 @@ class Planned:
             return self.before is not self.after
         return not self.after.says_the_same(self.before)
 
+    def stops_it(self, now_unix_ms: int) -> bool:
+        """Tell whether it removes the schedule, or pauses it while it is active."""
+        if self.before is None or self.after is None:
+            return self.before is not None
+        return stops.is_paused(self.after, now_unix_ms) > stops.is_paused(self.before, now_unix_ms)
+
 
 Decision: TypeAlias = Callable[[Planned], Awaitable[Planned]]
 """Returns the plan for a schedule, given the one that leaves it as it is."""

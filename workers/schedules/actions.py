@@ -22,7 +22,6 @@ from coord.workers.jobs.receipts import Receipts
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.reconcile.reconciler import Reconciler
-from coord.workers.schedules import stops
 from coord.workers.schedules.abandoned_actions import settle
 from coord.workers.schedules.action_plans import (
     LOG_IN_ERRORS,
@@ -247,7 +246,8 @@ class Actions:
             name
             for name in done
             if signed.what in ("pause", "remove")
-            or (name in work.changed and _is_stopping(plans[name], now_unix_ms))
+            or (name in work.changed and plans[name].stops_it(now_unix_ms))
+            or (name in work.changed and plans[name].what == "undo" and plans[name].before)
         ]
         try:
             told = await after_stopping(self.desk, stopped, signed.by, stop=stop)
@@ -300,11 +300,6 @@ class Actions:
 
 async def _stopping(plan: Planned) -> Planned:
     return evolve(plan, what="stop runs")
-
-
-def _is_stopping(plan: Planned, now_unix_ms: int) -> bool:
-    was, will_be = (it and not stops.is_paused(it, now_unix_ms) for it in (plan.before, plan.after))
-    return plan.after is None or (bool(was) and not will_be)
 
 
 def _warnings(plans: Mapping[str, Planned]) -> tuple[str, ...]:

@@ -628,7 +628,7 @@ class ScheduleStore:
         A schedule is left alone if somebody has since changed the same setting, or has paused it
         too. Only the undo of a pause or skip ends one. The undo of "run" stops the runs that have
         not ended; any other undo is itself an action. If it fails for some schedules, repeat it.
-        The arguments are as for `update_many`.
+        The arguments are as for `update_many`; `stop_runs` is also for those that it sets back.
 
         Raises:
             NothingToUndo: there is no such action, or it was taken back already.

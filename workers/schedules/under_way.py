@@ -58,7 +58,7 @@ async def after_stopping(
             return {name: [each.warning] for name, each in stopped.items() if each.warning}
         told = await with_each(names, lambda name: _still_under_way(desk, name))
     except CoordError as error:
-        failure = f"no further run starts, but those under way may go on: {error}"
+        failure = f"it is done, but the runs under way may go on: {error}"
         if stop:
             raise MaybeDone(failure) from error
         told = [[failure] for _ in names]

@@ -89,6 +89,17 @@ async def test_an_undo_leaves_later_edits_and_stops_alone(world: ScheduleWorld) 
 
 
 @in_world
+async def test_an_undo_can_stop_the_runs_that_have_the_wrong_price(world: ScheduleWorld) -> None:
+    store = world.schedules
+    await created(world)
+    edit = await store.update_many(priced(["a", "b"], 1))
+    await store.edit("b", args={"price": 12})
+    await store.act_on_many("run", NAMES)
+    await store.undo_action(edit.id, stop_runs=True)
+    assert sorted(job.args["price"] for job in await world.waiting()) == [10, 12]
+
+
+@in_world
 async def test_an_import_may_pause_but_ends_no_stop(world: ScheduleWorld) -> None:
     store = world.schedules
     await created(world)

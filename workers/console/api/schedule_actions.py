@@ -30,7 +30,7 @@ from coord.workers.schedules.unended import StoppedRuns
 from coord.workers.views.run_text import record_json
 from coord.workers.views.schedule_text import rule_words
 
-SHOWN_MAX = 10  # of each list in a preview
+SHOWN_MAX = 5  # of each list in a preview
 PAGE_ACTIONS = 50
 ActionId = Annotated[
     str, msgspec.Meta(description="The id of an action.", examples=["00000000000004d20000"])
@@ -46,7 +46,7 @@ _PREVIEW = {
     **{"schedules": [_TITLED | _ROW], "count": int},
     **{"left": [_TITLED | {"why": str}], "left_count": int},
     **{"unended": [_TITLED | RUN], "unended_count": int},
-    **{"warnings": list[str], "warning_count": int, "repeats": bool},
+    **{"warnings": list[str], "warning_count": int, "repeats": bool, "stops": bool},
 }
 _ACTION = {
     **{"id": str, "what": str, "state": str, "names": list[str], "count": int, "by": str},
@@ -66,7 +66,7 @@ class ManySchedules(Body, frozen=True):
 
 
 class UndoAction(Body, frozen=True):
-    """`next_period` is as for an edit, and `stop_runs` for the schedules that the undo stops."""
+    """`next_period` is as for an edit, and `stop_runs` for what the undo stops or sets back."""
 
     why: str = ""
     next_period: bool = False
@@ -120,7 +120,7 @@ async def change_schedules(
 async def preview_action(request: Request, body: ManySchedules) -> JsonObject:
     """Return what an action would change and leave alone, and the runs that have not ended.
 
-    Each list has its first ten entries.
+    Each list has its first five entries.
     """
     console = console_of(request)
     plans = await console.schedules.plan_action(body.action, body.names, until=body.until)
@@ -142,7 +142,7 @@ async def list_actions(request: Request, after: After = "") -> JsonObject:
 @operation("POST /schedule-actions/{action}/undo")
 async def undo_action(request: Request, action: ActionId, body: UndoAction) -> ManyOutcomes:
     """Take back an action on many schedules, but nothing that was done to them since."""
-    options = msgspec.structs.asdict(body) | {"by": console_of(request).user}
+    options: JsonObject = msgspec.structs.asdict(body) | {"by": console_of(request).user}
     return _outcomes(await schedules_with_app(request).undo_action(action, **options))
 
 
@@ -209,6 +209,7 @@ async def _preview(console: Console, plans: Sequence[Planned]) -> JsonObject:
         **{"left": left[:SHOWN_MAX], "left_count": len(left)},
         "unended": [_titled(plan) | record_json(run) for plan, run in unended[:SHOWN_MAX]],
         **{"unended_count": len(unended), "repeats": any(each.repeats for each in rows)},
+        "stops": any(each.stops_it(console.schedules.timer.now_unix_ms()) for each in rows),
         **{"warnings": warnings[:SHOWN_MAX], "warning_count": len(warnings)},
     }
 

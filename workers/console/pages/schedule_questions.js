@@ -81,10 +81,10 @@ export function nextEffect(side) {
 
 /** The choice that keeps new times from repeating a run of the present period. */
 export const nextPeriodChoice = (period) =>
-  checked("next_period", `Leave that run out, so that none is repeated ${period}`);
+  choice("next_period", `Leave that run out, so that none is repeated ${period}`);
 
-const checked = (name, label) =>
-  h("label", { class: "choice" }, h("input", { type: "checkbox", name, checked: true }), label);
+const choice = (name, label, checked = true) =>
+  h("label", { class: "choice" }, h("input", { type: "checkbox", name, checked }), label);
 
 export const readPreview = (subject, path, body = {}) => change(subject, `${path}/preview`, body).catch(withoutEffect);
 
@@ -101,8 +101,8 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
   const table = isOne
     ? beforeAndAfter(rowsOfOne(schedules[0], isUntil), effectOfOne(schedules[0], isUntil))
     : count > 0 && beforeAndAfter(rowsOfMany(preview, isUntil), effectOfMany(preview, isUntil));
-  const stopsOne = ({ before, after }) => before && (!after || isPaused(after) > isPaused(before));
-  const isStopping = mayStopRuns && (stops || schedules.some(stopsOne));
+  const isStopping = mayStopRuns && (stops || preview.stops);
+  const isSetBack = mayStopRuns && preview.unended_count > 0 && schedules[0].what === "undo";
   return [
     table || h("p", { class: "effect" }, "Nothing would change."),
     leftCount > 0 && [
@@ -113,8 +113,8 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
     warningCount > warnings.length &&
       h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
     preview.repeats && nextPeriodChoice("in the same period"),
-    unendedRuns(preview, isStopping),
-    isStopping && checked("stop_runs", "Also stop what is under way, such as a send that waits for its retry"),
+    unendedRuns(preview, isStopping || isSetBack),
+    (isStopping || isSetBack) && choice("stop_runs", "Also stop what is under way, such as a send that waits for its retry", isStopping),
   ];
 }
 
