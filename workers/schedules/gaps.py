@@ -32,8 +32,8 @@ def with_gaps(rule: Rule, gaps: Iterable[Gap]) -> Rule:
 
 def paused_until(rule: Rule, now_unix_ms: int) -> int | None:
     """Return the end of the pause that is in effect; None if there is none."""
-    ends = (each.last_unix_ms + 1 for each in gaps_of(rule) if each.kind == "pause")
-    return next((end for end in ends if end > now_unix_ms), None)
+    lasts = (each.last_unix_ms for each in gaps_of(rule) if each.kind == "pause")
+    return next((last + 1 for last in lasts if last > now_unix_ms), None)
 
 
 def skipped_dues(rule: Rule, now_unix_ms: int) -> list[int]:

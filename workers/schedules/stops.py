@@ -56,6 +56,6 @@ def with_pause_of(schedule: Schedule, earlier: Schedule, now_unix_ms: int) -> Sc
     """Return a schedule with what is left of the pause of an earlier version, if anything."""
     if earlier.paused:
         return paused(schedule, None, now_unix_ms)
-    if until_unix_ms := gaps.paused_until(earlier.rule, now_unix_ms + 1):
+    if until_unix_ms := gaps.paused_until(earlier.rule, now_unix_ms):
         return gaps.pausing_until(schedule, until_unix_ms, now_unix_ms)
     return resumed(schedule, now_unix_ms)

@@ -1,9 +1,12 @@
 """Actions on many schedules: one record, one undo, and all or nothing."""
 
 import asyncio
+import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -16,9 +19,12 @@ from coord.workers.errors import NothingToUndo, ScheduleChanged
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.abandoned_actions import AbandonedActionChore
 from coord.workers.schedules.action_records import ALL_OR_NOTHING
+from coord.workers.schedules.requested_stops import StopRequest
 from coord.workers.schedules.schedule import Cron, Schedule, encode
+from coord.workers.schedules.unended import StoppedRuns
 from coord.workers.timetable.times import parse_time
 
+GOLDEN = Path(__file__).parents[2] / "golden" / "schedule-action-2.json"
 NAMES = ["a", "b", "c"]
 MANY = [f"n{number:03}" for number in range(70)]  # more than are edited at once
 
@@ -105,7 +111,7 @@ async def test_an_import_may_pause_but_ends_no_stop(world: ScheduleWorld) -> Non
     await created(world)
     await store.pause("a")
     await store.skip("b")
-    done = await store.update_many(priced(["a", "b"], 1) | priced(["c"], 1, paused=True))
+    done = await store.update_many({**priced(["a", "b"], 1), **priced(["c"], 1, paused=True)})
     assert done.warnings == ("a: it stays paused until it is resumed",)
     await store.undo_action(done.id)
     assert (await paused(world), len((await store.find("b")).skips_unix_ms)) == ("ac", 1)
@@ -263,3 +269,17 @@ async def test_beside_an_older_worker_a_pause_works_without_a_record(world: Sche
     with pytest.raises(Refused, match="format level 2"):
         await world.schedules.update_many(priced(NAMES, 1))
     assert not (await world.client.get(world.places.all_of_actions, prefix=True)).kvs
+
+
+@in_world
+async def test_a_stored_action_is_listed_and_undone(world: ScheduleWorld) -> None:
+    stored = json.loads(GOLDEN.read_text())
+    for key, value in stored["keys"].items():
+        await world.client.put(key, json.dumps(value))
+    (action,) = [each async for each in world.schedules.actions()]
+    assert (action.what, action.by, action.names) == ("import", "ann", ("a",))
+    assert await prices(world) == {"a": 1}
+    assert (await world.schedules.undo_action(action.id)).done == ("a",)
+    assert await prices(world) == {"a": 10}
+    request = StopRequest(7, "why", StoppedRuns(2, 1))
+    assert msgspec.convert(stored["stop request"], StopRequest) == request

@@ -114,7 +114,8 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
       h("p", { class: "bad" }, `And ${formatNumber(warningCount - warnings.length)} more like these.`),
     preview.repeats && nextPeriodChoice("in the same period"),
     unendedRuns(preview, isStopping || isSetBack),
-    (isStopping || isSetBack) && choice("stop_runs", "Also stop what is under way, such as a send that waits for its retry", isStopping),
+    (isStopping || isSetBack) &&
+      choice("stop_runs", "Also stop what is under way, such as a send that waits for its retry", isStopping),
   ];
 }
 
