@@ -43,6 +43,7 @@ from coord.workers.gates.store import GateStore
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.functions import KnownFunctions, Parameters, encode_functions, wanted_by
+from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.job import DAY_MS, Attempt, JobOutcome
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -140,6 +141,7 @@ async def plant(store: JobStore) -> None:
             ),
             ops.put(at.queue(left.queue).left(wanted.kind) + left.item.encode()),
             *(ops.put(keys.state(name), encode(state)) for name, state in states.items()),
+            ops.put(keys.missed_due("zz-missed"), encode(Interval(now, Cause.DUE))),
             ops.put(keys.missed_deadline("zz-overdue"), encode(deadline)),
             ops.put(keys.spec("zz-unknown"), encode(Schedule("zz-unknown", Job("gone"), yearly))),
             ops.put(keys.spec("zz-unreadable"), b"{}"),

@@ -68,6 +68,8 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.store": "JobStore",
         "coord.workers.limits.rule": "Limit",
         "coord.workers.limits.store": "LimitStore LimitView",
+        "coord.workers.overview.problems": "ProblemStore",
+        "coord.diagnostics.finding": "Finding Severity",
         "coord.workers.pipelines.job_explanation": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
         "coord.workers.pipelines.results": "Failure",

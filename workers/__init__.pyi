@@ -1,5 +1,7 @@
 """For type checkers; written by `make api` from the list in `__init__.py`."""
 
+from coord.diagnostics.finding import Finding as Finding
+from coord.diagnostics.finding import Severity as Severity
 from coord.workers.app.batch_function import BadOutcomes as BadOutcomes
 from coord.workers.app.builder import Output as Output
 from coord.workers.app.builder import PipelineBuilder as PipelineBuilder
@@ -121,6 +123,7 @@ from coord.workers.limits.store import LimitView as LimitView
 from coord.workers.outbox.outbox import Outbox as Outbox
 from coord.workers.outbox.outbox import Pending as Pending
 from coord.workers.outbox.relay import Relay as Relay
+from coord.workers.overview.problems import ProblemStore as ProblemStore
 from coord.workers.pipelines.job_explanation import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress

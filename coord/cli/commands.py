@@ -27,6 +27,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
     },
     "See what happens": {
+        "acknowledge": ("jobs.acknowledge:acknowledge", "Say that a problem is known."),
         "activity": ("jobs.activity:activity", "List who has changed what."),
         "top": ("jobs.top:top", "Follow members, queues and workers in the terminal."),
         "status": ("status:status", "Show the state of every member."),

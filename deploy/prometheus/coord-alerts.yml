@@ -173,99 +173,124 @@ groups:
         annotations:
           summary: "No worker is steward: delays, limits, schedules and gates stand still"
 
+      # The steward judges these as `coord doctor` does, so each ends when its problem is mended or acknowledged.
       - alert: CoordJobsWaitLong
-        expr: max by (cluster, queue) (coord_queue_oldest_ready_seconds) > 600
+        expr: >-
+          max by (cluster, name) (coord_problems{kind="queue",problem=~"waiting|unserved|deadlocked"})
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, queue: "{{ $labels.name }}"}
         annotations:
-          summary: "A job of {{ $labels.queue }} has waited for {{ $value }} s for a worker"
-          console: "/queues/{{ $labels.queue }}"
+          summary: "Jobs of {{ $labels.name }} wait for a worker"
+          console: "/queues/{{ $labels.name }}"
 
-      # An empty queue may have no series, so its first sample can already count dead jobs.
       - alert: CoordJobsDie
         expr: >-
-          max by (cluster, queue) (delta(coord_jobs{state="dead"}[15m])) > 0
-          or (max by (cluster, queue) (coord_jobs{state="dead"}) > 0
-          unless on (cluster, queue) coord_jobs{state="dead"} offset 15m > 0)
-          and on (cluster) coord_workers offset 15m
-        labels: {severity: warning}
+          max by (cluster, name) (coord_problems{problem="dead"})
+        labels: {severity: warning, queue: "{{ $labels.name }}"}
         annotations:
-          summary: "{{ $value }} jobs of {{ $labels.queue }} were given up in 15 minutes"
-          console: "/errors?queue={{ $labels.queue }}"
+          summary: "{{ $labels.name }} has dead jobs"
+          console: "/errors?queue={{ $labels.name }}"
 
       - alert: CoordJobsSuspended
-        expr: max by (cluster, queue) (coord_jobs_suspended) > 0
+        expr: >-
+          max by (cluster, name) (coord_problems{problem="suspended"})
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, queue: "{{ $labels.name }}"}
         annotations:
-          summary: "{{ $value }} durable jobs of {{ $labels.queue }} wait for a fix or a decision"
-          console: "/errors?queue={{ $labels.queue }}"
+          summary: "Durable jobs of {{ $labels.name }} wait for a fix or a decision"
+          console: "/errors?queue={{ $labels.name }}"
 
       - alert: CoordSchedulesLate
-        expr: max by (cluster) (coord_schedules_late) > 0
+        expr: sum by (cluster) (coord_problems{problem="late"})
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} schedules are due and do not fire"
           console: "/schedules"
 
-      - alert: CoordScheduleSkips
-        expr: max by (cluster, schedule) (coord_schedule_skipped_in_a_row) > 0
-        for: 10m
+      - alert: CoordRunsLost
+        expr: sum by (cluster) (coord_problems{problem=~"missed|expired"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.schedule }} has skipped {{ $value }} due times in a row"
-          console: "/schedules/{{ $labels.schedule }}"
+          summary: "The latest runs of {{ $value }} schedules were missed or have expired"
+          console: "/"
 
+      - alert: CoordScheduleSkips
+        expr: >-
+          max by (cluster, name) (coord_problems{problem="skipping"})
+        for: 10m
+        labels: {severity: warning, schedule: "{{ $labels.name }}"}
+        annotations:
+          summary: "{{ $labels.name }} skips due times, as its previous run has not ended"
+          console: "/schedules/{{ $labels.name }}"
+
+      # A run can miss its deadline and catch up between two scrapes.
       - alert: CoordDeadlineMissed
         expr: >-
-          max by (cluster, schedule) (coord_schedule_overdue) > 0
-          or max by (cluster, schedule) (increase(coord_schedule_deadlines_missed_total[15m])) > 0
+          max by (cluster, schedule) (
+          label_replace(coord_problems{problem="overdue"}, "schedule", "$1", "name", "(.*)")
+          or increase(coord_schedule_deadlines_missed_total[15m]) > 0)
         labels: {severity: critical}
         annotations:
           summary: "A run of {{ $labels.schedule }} has missed its deadline"
           console: "/schedules/{{ $labels.schedule }}"
 
       - alert: CoordPipelineFailed
-        expr: max by (cluster, pipeline) (coord_pipelines_failed) > 0
-        labels: {severity: warning}
+        expr: >-
+          max by (cluster, name) (coord_problems{problem="failed"})
+        labels: {severity: warning, pipeline: "{{ $labels.name }}"}
         annotations:
-          summary: "{{ $value }} runs of pipeline {{ $labels.pipeline }} have failed"
+          summary: "{{ $value }} runs of pipeline {{ $labels.name }} have failed"
           console: "/pipelines"
 
       - alert: CoordPipelineStalled
-        expr: max by (cluster, pipeline) (coord_pipelines_stalled) > 0
-        labels: {severity: warning}
+        expr: >-
+          max by (cluster, name) (coord_problems{kind="pipeline",problem="stalled"})
+        labels: {severity: warning, pipeline: "{{ $labels.name }}"}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} has not advanced for a day"
+          summary: "Pipeline {{ $labels.name }} has not advanced for a day"
           console: "/pipelines"
 
       - alert: CoordOutboxRelayDown
         expr: >-
-          time() - max by (cluster, outbox) (coord_outbox_report_timestamp_seconds) > 180
-          or max by (cluster, outbox) (coord_outbox_relay_failing) > 0
+          max by (cluster, name) (coord_problems{problem="relay_down"})
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: critical, outbox: "{{ $labels.name }}"}
         annotations:
-          summary: "The relay of {{ $labels.outbox }} fails or does not run: its jobs are not enqueued"
+          summary: "The relay of {{ $labels.name }} fails or does not run: its jobs are not enqueued"
 
       - alert: CoordOutboxStuck
-        expr: max by (cluster, outbox) (coord_outbox_oldest_row_seconds) > 300
-        for: 5m
-        labels: {severity: warning}
+        expr: >-
+          max by (cluster, name) (coord_problems{kind="outbox",problem!="relay_down"})
+        for: 10m
+        labels: {severity: warning, outbox: "{{ $labels.name }}"}
         annotations:
-          summary: "A row of {{ $labels.outbox }} has waited for {{ $value }} s: run coord outbox status"
+          summary: "Rows of {{ $labels.name }} are not enqueued: run coord outbox status"
 
       # Each job that ends makes room for a moment.
       - alert: CoordQuotaFull
-        expr: max by (cluster, quota) (max_over_time(coord_quota_full[5m])) > 0
-        labels: {severity: warning}
+        expr: >-
+          max by (cluster, name) (max_over_time(coord_problems{problem="full"}[5m]))
+        labels: {severity: warning, quota: "{{ $labels.name }}"}
         annotations:
-          summary: "The quota {{ $labels.quota }} is full: new jobs are refused, or their producers wait"
+          summary: "The quota {{ $labels.name }} is full: new jobs are refused, or their producers wait"
 
       - alert: CoordQuotaNearlyFull
-        expr: max by (cluster, quota) (coord_quota_used / coord_quota_max) > 0.8
+        expr: >-
+          max by (cluster, name) (coord_problems{problem="nearly_full"})
         for: 5m
+        labels: {severity: warning, quota: "{{ $labels.name }}"}
+        annotations:
+          summary: "The quota {{ $labels.name }} is more than 80 % used"
+
+      # All problems that have no alert above, such as a paused queue or a gate that is stuck.
+      - alert: CoordProblem
+        expr: >-
+          max by (cluster, kind, name, problem) (
+          coord_problems{kind!~"outbox|pipeline|quota",problem!~"waiting|unserved|deadlocked|dead|suspended|late|missed|expired|skipping|overdue"}
+          or coord_problems{problem="conflict"})
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The quota {{ $labels.quota }} is {{ $value | humanizePercentage }} used"
+          summary: "{{ $labels.kind }} {{ $labels.name }}: {{ $labels.problem }}; run coord doctor"
+          console: "/"

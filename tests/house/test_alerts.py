@@ -25,20 +25,7 @@ MEMBER = {
 STEWARD = {
     "up": 1,
     "coord_workers": 1,
-    "coord_jobs_suspended": 0,
-    "coord_schedules_late": 0,
-    "coord_schedule_skipped_in_a_row": 0,
-    "coord_schedule_overdue": 0,
     "coord_schedule_deadlines_missed_total": 3,
-    "coord_pipelines_failed": 0,
-    "coord_pipelines_stalled": 0,
-    "coord_queue_oldest_ready_seconds": 500,
-    "coord_outbox_report_timestamp_seconds": "0+60x20",
-    "coord_outbox_relay_failing": 0,
-    "coord_outbox_oldest_row_seconds": 70,
-    "coord_quota_used": 70,
-    "coord_quota_max": 100,
-    "coord_quota_full": 0,
 }
 BACKUP = {
     "coord_backup_timestamp_seconds": 0,
@@ -64,6 +51,10 @@ def steward(**changes):
     return {"steward": STEWARD | changes}
 
 
+def problem(kind, word, values="1x20"):
+    return {"problems": [(f'kind="{kind}",name="mail",problem="{word}"', values)]}
+
+
 OUTAGES = {
     "none": ({}, ""),
     "all members down": ({"member": {"up": 0}}, "Down MemberDown"),
@@ -86,30 +77,29 @@ OUTAGES = {
     "backup damaged": (member(coord_backup_check_faults=2), "BackupDamaged"),
     "follower stopped": ({"followed": -60}, "BackupTooOld"),
     "follower catches up": ({"followed": "0x11 720+60x8"}, ""),
-    "jobs wait": (steward(coord_queue_oldest_ready_seconds=700), "JobsWaitLong"),
-    "jobs suspended": (steward(coord_jobs_suspended=1), "JobsSuspended"),
-    "suspended during a deploy": (steward(coord_jobs_suspended="0x17 40x2"), ""),
-    "suspended jobs decided": (steward(coord_jobs_suspended="40x15 0x4"), ""),
-    "schedule late": (steward(coord_schedules_late=1), "SchedulesLate"),
-    "schedule skips": (steward(coord_schedule_skipped_in_a_row=2), "ScheduleSkips"),
-    "one skip": (steward(coord_schedule_skipped_in_a_row="0x15 1x5"), ""),
-    "run overdue": (steward(coord_schedule_overdue=1), "DeadlineMissed"),
+    "jobs wait": (problem("queue", "waiting"), "JobsWaitLong"),
+    "no worker": (problem("queue", "unserved"), "JobsWaitLong"),
+    "jobs suspended": (problem("queue", "suspended"), "JobsSuspended"),
+    "suspended during a deploy": (problem("queue", "suspended", "_x17 1x2"), ""),
+    "schedule late": (problem("schedule", "late"), "SchedulesLate"),
+    "due time missed": (problem("schedule", "missed"), "RunsLost"),
+    "run expired": (problem("schedule", "expired"), "RunsLost"),
+    "schedule skips": (problem("schedule", "skipping"), "ScheduleSkips"),
+    "one skip": (problem("schedule", "skipping", "_x15 1x5"), ""),
+    "run overdue": (problem("schedule", "overdue"), "DeadlineMissed"),
     "run was late": (steward(coord_schedule_deadlines_missed_total="3x15 4x5"), "DeadlineMissed"),
-    "pipeline failed": (steward(coord_pipelines_failed=1), "PipelineFailed"),
-    "pipeline stalled": (steward(coord_pipelines_stalled=1), "PipelineStalled"),
-    "more jobs die": ({"dead": "3x15 4x4"}, "JobsDie"),
-    "the first job of a queue dies": ({"dead": "_x15 1x5"}, "JobsDie"),
-    "jobs died long ago": ({"dead": "3x20"}, ""),
-    "jobs died before the first scrape": (
-        steward(coord_workers="_x15 1x5") | {"dead": "_x15 3x5"},
-        "",
-    ),
-    "relay gone": (steward(coord_outbox_report_timestamp_seconds=600), "OutboxRelayDown"),
-    "relay fails": (steward(coord_outbox_relay_failing=1), "OutboxRelayDown"),
-    "database restarts": (steward(coord_outbox_relay_failing="0x18 1 1"), ""),
-    "row stuck": (steward(coord_outbox_oldest_row_seconds="0+60x20"), "OutboxStuck"),
-    "quota nearly full": (steward(coord_quota_used=85), "QuotaNearlyFull"),
-    "full quota that flaps": (steward(coord_quota_full="0x18 1 0"), "QuotaFull"),
+    "pipeline failed": (problem("pipeline", "failed"), "PipelineFailed"),
+    "pipeline stalled": (problem("pipeline", "stalled"), "PipelineStalled"),
+    "a job dies": (problem("queue", "dead", "_x15 1x5"), "JobsDie"),
+    "dead jobs mended or acknowledged": (problem("queue", "dead", "1x15 stale"), ""),
+    "relay down": (problem("outbox", "relay_down"), "OutboxRelayDown"),
+    "database restarts": (problem("outbox", "relay_down", "_x18 1 1"), ""),
+    "row stuck": (problem("outbox", "waiting"), "OutboxStuck"),
+    "quota nearly full": (problem("quota", "nearly_full"), "QuotaNearlyFull"),
+    "full quota that flaps": (problem("quota", "full", "_x18 1 stale"), "QuotaFull"),
+    "gate held open": (problem("gate", "held_open"), "Problem"),
+    "gate stalled": (problem("gate", "stalled"), "Problem"),
+    "edit in conflict": (problem("quota", "conflict"), "Problem"),
 }
 # Only the chart's rules know what should exist.
 ABSENCES = {
@@ -121,10 +111,12 @@ ABSENCES = {
 }
 
 
-def series(label, name, member=MEMBER, steward=STEWARD, backup=BACKUP, dead=0, followed="0+60x20"):
+def series(
+    label, name, member=MEMBER, steward=STEWARD, backup=BACKUP, problems=(), followed="0+60x20"
+):
     targets = {f'job="coord",instance="{name}-{number}"': member for number in range(3)}
     targets |= {'job="coord-workers"': steward, f'cronjob="{name}-coord-backup"': backup}
-    targets['queue="mail",state="dead"'] = {"coord_jobs": dead}
+    targets |= {labels: {"coord_problems": values} for labels, values in problems}
     targets['kind="continuous"'] = {"coord_backup_timestamp_seconds": followed}
     return [
         {

@@ -4,16 +4,25 @@ These are the findings of `coord doctor`, and gates and pipelines that wait for 
 """
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
-from itertools import groupby
-from typing import Any
+from typing import Annotated
 
 import msgspec
 
 from coord.diagnostics.finding import Finding, Severity
 from coord.errors import Refused
 from coord.workers.console.console import Console
+from coord.workers.console.offers import Offer as Offer
+from coord.workers.console.offers import (
+    approval,
+    backfill_offers,
+    jobs_text,
+    make_up_offer,
+    queue_offers,
+    retry_offer,
+    shut_offer,
+)
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
@@ -21,29 +30,29 @@ from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.values import Overview
-from coord.workers.pipelines.job_explanation import GATE
 from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.views.pipeline_text import at_work
 
 SHOWN_MAX = 200  # findings, and as many approvals
 EXPLAINED_MAX = 20  # only for programs that import it; all gates and pipelines are examined
+ACKNOWLEDGED = "acknowledged"
+_ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
 _DIGITS = re.compile(r"\d+")
 
 
-class Offer(msgspec.Struct, frozen=True):
-    """An action that can help: POST `body` to `path`, after asking `question` if there is one."""
+class Seen(msgspec.Struct, frozen=True):
+    """A problem as it was shown; see `Finding`."""
 
-    label: str
-    path: str
-    body: dict[str, Any] = {}
-    question: str = ""
+    about: Annotated[str, msgspec.Meta(min_length=1, max_length=500)]
+    problem: Annotated[str, msgspec.Meta(pattern="^[a-z_]{0,40}$")]
+    extent: Annotated[tuple[int, ...], msgspec.Meta(max_length=8)] = ()
 
 
 class Need(msgspec.Struct, frozen=True):
     """Something that needs attention.
 
     Attributes:
-        severity: "error", "warning" or "waits" (for an approval).
+        severity: "error", "warning", "waits" (for an approval) or "acknowledged".
         kind: "queue", "schedule", "gate", "pipeline", "worker", "member" or another word.
         name: its name; "" if there is only one of its kind.
         texts: what is wrong.
@@ -52,6 +61,7 @@ class Need(msgspec.Struct, frozen=True):
         title: the name to show instead of `name`, if any.
         dead: the number of dead jobs, if it is a queue.
         suspended: likewise, that of suspended jobs.
+        problems: those of its problems that can be acknowledged, or are.
     """
 
     severity: str
@@ -63,46 +73,34 @@ class Need(msgspec.Struct, frozen=True):
     title: str = ""
     dead: int = 0
     suspended: int = 0
+    problems: tuple[Seen, ...] = ()
 
 
 async def find_needs(console: Console, overview: Overview) -> list[Need]:
-    """Return everything that needs attention, worst first."""
+    """Return everything that needs attention, worst first, and then what is acknowledged."""
     facts = await quick_facts(console.jobs, overview)
-    found = findings(facts)
-    serious = [finding for finding in found if finding.severity is not Severity.NOTE]
-    by_subject = sorted(serious, key=lambda finding: finding.about)
+    unknown, known = defaultdict[str, list[Finding]](list), defaultdict[str, list[Finding]](list)
+    for each in findings(facts):
+        if each.acknowledged_by or each.severity is not Severity.NOTE:
+            (known if each.acknowledged_by else unknown)[each.about].append(each)
+    subjects = _Subjects(overview, facts.runs)
     approvals = [*_gates(facts.runs), *await _pipelines(console, facts.runs)]
-    gated = _gated_queues(overview) | {
-        f"pipeline {need.name}" for need in approvals if need.kind == "pipeline"
-    }
-    subjects = [
-        (about, list(some))
-        for about, some in groupby(by_subject, key=lambda finding: finding.about)
-        if about not in gated
-    ]
-    subjects = _in_turns(subjects)
-    queues = {f"queue {each.name}": each for each in overview.queues}
-    needs = [
-        _need(overview, facts.runs, about, some, queues.get(about))
-        for about, some in subjects[:SHOWN_MAX]
-    ]
-    if others := len(subjects[SHOWN_MAX:]):
-        text = f"{others} more need attention; coord doctor lists them all"
-        needs.append(Need("warning", "others", "", (text,)))
-    needs += approvals[:SHOWN_MAX]
-    if others := len(approvals[SHOWN_MAX:]):
-        needs.append(Need("waits", "others", "", (f"{others} more wait for an approval",)))
-    order = ("error", "warning", "waits")
+    needs = [*approvals[:SHOWN_MAX], *_others("waits", len(approvals), "wait for an approval")]
+    for severity, group, rest in (
+        ("warning", unknown, "need attention; coord doctor lists them all"),
+        (ACKNOWLEDGED, known, "are acknowledged; coord doctor lists them all"),
+    ):
+        needs += (subjects.need(*each) for each in _in_turns(sorted(group.items()))[:SHOWN_MAX])
+        needs += _others(severity, len(group), rest)
     return sorted(
         needs,
-        key=lambda need: (
-            order.index(need.severity),
-            -need.dead,
-            need.kind == "others",
-            need.kind,
-            need.name,
-        ),
+        key=lambda it: (_ORDER.index(it.severity), -it.dead, it.kind == "others", it.kind, it.name),
     )
+
+
+def _others(severity: str, count: int, text: str) -> list[Need]:
+    more = count - SHOWN_MAX
+    return [Need(severity, "others", "", (f"{more} more {text}",))] if more > 0 else []
 
 
 def _in_turns(subjects: list[tuple[str, list[Finding]]]) -> list[tuple[str, list[Finding]]]:
@@ -115,38 +113,56 @@ def _in_turns(subjects: list[tuple[str, list[Finding]]]) -> list[tuple[str, list
     return sorted(subjects, key=lambda each: ranks[each[0]])
 
 
-def _gated_queues(overview: Overview) -> set[str]:
-    """Return the queues whose only finding is a closed gate; the gate itself is listed instead."""
-    return {
-        f"queue {queue.name}"
-        for queue in overview.queues
-        if queue.shut and not (queue.counts[State.DEAD] or queue.suspended)
-        if all(why.startswith(GATE) for why in queue.shut)
-    }
+class _Subjects:
+    """What is known about the subjects of findings."""
+
+    def __init__(self, overview: Overview, runs: RunHealth) -> None:
+        self._revision = overview.revision
+        self._queues = {f"queue {each.name}": each for each in overview.queues}
+        self._runs = {f"pipeline {key}": run for key, run in (*runs.failed, *runs.stalled)}
+        self._lost = {each.listed.schedule.name: each for each in runs.lost}
+        self._schedules = {each.schedule.name: each for each in runs.schedules}
+        self._open = {gate.name: gate for gate, _ in runs.open}
+
+    def need(self, about: str, some: list[Finding]) -> Need:
+        """Return the need for the findings of one subject, of which the first is the worst."""
+        kind, _, name = about.partition(" ")
+        queue, run = self._queues.get(about), self._runs.get(about)
+        title = run.title if run else ""
+        if kind == "schedule" and name in self._schedules:
+            title = self._schedules[name].schedule.title
+        details = [_detail(each, queue) for each in some]
+        return Need(
+            severity=ACKNOWLEDGED if some[0].acknowledged_by else some[0].severity.value,
+            kind=kind,
+            name=name,
+            # Findings name a command that shows more. The page has a link instead.
+            texts=tuple(finding.text.partition("; see coord ")[0] for finding in some),
+            details=tuple(dict.fromkeys(filter(None, details))),
+            offers=tuple(self._offers(about, name, {each.problem for each in some})),
+            title=title,
+            dead=queue.counts[State.DEAD] if queue else 0,
+            suspended=queue.suspended if queue else 0,
+            problems=tuple(Seen(about, it.problem, it.extent) for it in some if it.problem),
+        )
+
+    def _offers(self, about: str, name: str, problems: set[str]) -> Iterator[Offer]:
+        if about in self._queues:
+            yield from queue_offers(self._queues[about], self._revision)
+        if "failed" in problems:
+            yield retry_offer(name, self._runs[about])
+        if problems & {"missed", "expired"}:
+            yield make_up_offer(self._lost[name])
+        if "backfill_paused" in problems:
+            yield from backfill_offers(self._schedules[name])
+        if "held_open" in problems:
+            yield shut_offer(self._open[name])
 
 
-def _need(
-    overview: Overview, runs: RunHealth, about: str, some: list[Finding], queue: QueueView | None
-) -> Need:
-    kind, _, name = about.partition(" ")
-    # Findings name a command that shows more. The page has a link instead.
-    texts = tuple(finding.text.partition("; see coord ")[0] for finding in some)
-    details = tuple(finding.detail for finding in some if finding.detail)
-    offers = _queue_offers(queue, overview.revision) if queue else _run_offers(runs, kind, name)
-    if queue and "pause" in queue.shut:
-        details = (_pause_text(queue), *details)
-    run = dict((*runs.failed, *runs.stalled)).get(name) if kind == "pipeline" else None
-    return Need(
-        severity=some[0].severity.value,
-        kind=kind,
-        name=name,
-        texts=texts,
-        details=details,
-        offers=tuple(offers),
-        title=run.title if run else "",
-        dead=queue.counts[State.DEAD] if queue else 0,
-        suspended=queue.suspended if queue else 0,
-    )
+def _detail(finding: Finding, queue: QueueView | None) -> str:
+    if by := finding.acknowledged_by:
+        return f"Acknowledged by {by}" + (f": {finding.detail}" if finding.detail else "")
+    return _pause_text(queue) if queue and finding.problem == "paused" else finding.detail
 
 
 def _pause_text(queue: QueueView) -> str:
@@ -157,38 +173,14 @@ def _pause_text(queue: QueueView) -> str:
     return f"{paused}: {reason}" if reason else paused
 
 
-def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
-    if kind == "pipeline" and name in dict(runs.failed):
-        question = f"Continue {dict(runs.failed)[name].title}? Its failed jobs run again."
-        yield Offer("Retry the pipeline", f"/api/v1/pipelines/{name}/retry", question=question)
-    if kind != "schedule" or any((each.kind, each.name) == (kind, name) for each in runs.conflicts):
-        return
-    health = next((each for each in runs.schedules if each.schedule.name == name), None)
-    if health and health.backfill and health.backfill.paused:
-        period = {"period": (health.backfill.after_unix_ms, health.backfill.until_unix_ms)}
-        path = f"/api/v1/schedules/{name}/backfill/resume"
-        yield Offer("Resume the backfill", path, period, f"Resume the backfill of {name}?")
-    elif not (health and (health.skipping or health.is_overdue)):  # a new run would not help
-        shown = {"revision": health.revision} if health else {}
-        yield Offer("Run now", f"/api/v1/schedules/{name}/run", shown, f"Run schedule {name} now?")
-
-
-def _queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
-    if "pause" in queue.shut:
-        question = f"Resume queue {queue.name}? Its waiting jobs then start."
-        yield Offer("Resume", f"/api/v1/queues/{queue.name}/resume", question=question)
-    if dead := queue.counts[State.DEAD]:
-        match = {"queue": [queue.name], "state": [State.DEAD.value], "until_revision": revision}
-        question = f"Retry {dead} dead {'jobs' if dead > 1 else 'job'} of {queue.name}?"
-        yield Offer(f"Retry {dead} dead", "/api/v1/bulk/jobs/retry", {"match": match}, question)
-
-
 def _gates(runs: RunHealth) -> Iterator[Need]:
     for found in runs.shut:
         if found.signals:
             gate, since = found.gate, found.state.since_unix_ms
             behind = f"; {_jobs(found.ready)} behind it" if gate.queue else ""
             path, subject = f"/api/v1/gates/{gate.name}/signal", f"gate {gate.name}"
+            effect = "The gate opens once its other conditions hold too."
+            effect += f" That releases {jobs_text(found.ready)} at present." if gate.queue else ""
             yield Need(
                 "waits",
                 "gate",
@@ -196,14 +188,14 @@ def _gates(runs: RunHealth) -> Iterator[Need]:
                 (f"waits for somebody to approve {' and '.join(found.signals)}{behind}",),
                 (gate.note,) if gate.note else (),
                 tuple(
-                    _approval(path, each, subject, {"signal": each, "since_unix_ms": since})
+                    approval(path, each, subject, {"signal": each, "since_unix_ms": since}, effect)
                     for each in found.signals
                 ),
             )
 
 
 async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
-    async def approval(living: tuple[str, Run]) -> Need | None:
+    async def need_of(living: tuple[str, Run]) -> Need | None:
         pipeline_id, run = living
         try:
             if not (await console.pipelines.spec(pipeline_id)).signal_names:
@@ -213,7 +205,8 @@ async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
             return None  # it was removed in the meantime
         signals = dict.fromkeys(name for stage in found.stages for name in stage.signals)
         path, texts = f"/api/v1/pipelines/{pipeline_id}/signals", (f"waits: {found.waits_for}",)
-        offers = tuple(_approval(path, each, run.title, {"name": each}) for each in signals)
+        effect = "The stages that wait for it start once their other conditions hold too."
+        offers = tuple(approval(path, each, run.title, {"name": each}, effect) for each in signals)
         return (
             Need("waits", "pipeline", pipeline_id, texts, (), offers, run.title) if offers else None
         )
@@ -221,12 +214,8 @@ async def _pipelines(console: Console, runs: RunHealth) -> list[Need]:
     waiting = [
         each for each in runs.living if each[1].state not in RUN_ENDED and not at_work(each[1])
     ]
-    return list(filter(None, await with_each(waiting, approval)))
+    return list(filter(None, await with_each(waiting, need_of)))
 
 
 def _jobs(ready: int) -> str:
     return f"{ready} jobs are ready" if ready != 1 else "1 job is ready"
-
-
-def _approval(path: str, signal: str, subject: str, body: dict[str, Any]) -> Offer:
-    return Offer(f"Approve {signal}", path, body, f"Approve {signal} for {subject}?")

@@ -31,6 +31,7 @@ _ACTIONS: dict[str, Callable[[KeyLayout], Iterable[bytes]]] = {
     "schedules/run": lambda at: (ScheduleKeys(at).states, at.queues, at.uniques),
     "schedules/cancel": lambda at: (ScheduleKeys(at).backfills, at.queues, at.pipelines),
     "gates": lambda at: (at.gates, at.queues),
+    "problems": lambda at: (at.acknowledgements,),
     "jobs/signal": lambda at: (at.signals,),
     "jobs/wake": lambda at: (at.space,),  # a running job is written under its worker's lease
     "jobs/redo": lambda at: (at.flows, at.queues, at.due),

@@ -22,6 +22,7 @@ from coord.workers.console.api import (
     live,
     overview,
     pipelines,
+    problems,
     queues,
     runs,
     schedule_actions,
@@ -40,7 +41,7 @@ from coord.workers.console.responses import error_response, get, post
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
-    session, sheets,
+    session, sheets, problems,
 )  # fmt: skip
 
 

@@ -47,6 +47,19 @@ def _quotas(numbers: JobNumbers) -> Iterator[tuple[tuple[str, ...], int, int]]:
             yield (view.name, "bytes"), view.size_bytes, view.quota.max_bytes
 
 
+def _problems(numbers: JobNumbers) -> Counter[tuple[str, ...]]:
+    """A pipeline goes by its name, and a job by its queue, as each id would be a new series."""
+    pipelines = {key: run.name for key, run in (*numbers.runs.failed, *numbers.runs.stalled)}
+    found = Counter[tuple[str, ...]]()
+    for each in numbers.problems:
+        kind, _, name = each.about.partition(" ")
+        if kind == "job":
+            kind, name = "queue", name.partition(":")[0]
+        name = pipelines.get(name, name) if kind == "pipeline" else name
+        found[kind, name, each.problem or "other", each.severity.value] += 1
+    return found
+
+
 def _shut(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
     return {(queue.name, why): 1 for queue in numbers.queues for why in queue.shut}
 
@@ -102,6 +115,8 @@ OF_WORKER: tuple[Metric[Worker], ...] = (
 )  # fmt: skip
 
 OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
+    Metric("coord_problems", GAUGE, "Errors and warnings that nobody has acknowledged.",
+           _problems, labels=("kind", "name", "problem", "level")),
     Metric("coord_jobs", GAUGE, "Jobs of a queue, by state.", _by_state,
            labels=("queue", "state")),
     Metric("coord_jobs_suspended", GAUGE, "Durable jobs that wait for a fix or a decision.",

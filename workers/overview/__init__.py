@@ -1,8 +1,9 @@
-"""The state and problems of jobs, for `coord top`, `coord doctor` and the console.
+"""The state and problems of jobs, for `coord top`, `coord doctor`, the console and the metrics.
 
-reader, values, text  the overview: reading it, its types, its tables
-facts                 what `coord doctor` reads in addition
-findings              turns facts into findings; `coord.diagnostics` does so for members
-relays                what the relays of outboxes report, and the findings about that
-report                the findings as text, as JSON and as an archive
+reader, values, text          the overview: reading it, its types, its tables
+facts, run_health, lost_dues  what is read in addition, to judge health
+findings, *_findings          the judgement; `coord.diagnostics` has that of members
+acknowledgements, problems    what people say of problems, and the store for that
+relays                        what the relays of outboxes report, and the findings about that
+report                        the findings as text, as JSON and as an archive
 """

@@ -1,9 +1,9 @@
-"""Collects facts for `coord doctor` besides the overview: waiting jobs, failures and delays."""
+"""Collects the facts about health besides the overview: waiting jobs, failures and delays."""
 
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from attrs import evolve, field, frozen
 
@@ -26,6 +26,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView, count_limits, read_limits
+from coord.workers.overview.acknowledgements import Acknowledgement, read_acknowledgements
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
 from coord.workers.overview.reader import read_members, read_overview
@@ -87,6 +88,7 @@ class Facts:
         relays: the last report on each outbox.
         protections: the roles that are outdated, and the protections that are off.
         holds: why no worker may enter the space.
+        acknowledgements: the problems that people know.
     """
 
     unix_ms: int
@@ -106,6 +108,7 @@ class Facts:
     quotas: tuple[QuotaView, ...] = ()
     protections: tuple[Finding, ...] = ()
     holds: tuple[str, ...] = ()
+    acknowledgements: Mapping[str, Acknowledgement] = field(factory=dict)
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -167,6 +170,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         relays=await read_reports(store),
         holds=await read_holds(store.client, store.places),
         runs=await read_run_health(store.site, overview.schedules),
+        acknowledgements=await read_acknowledgements(store.site),
     )
 
 

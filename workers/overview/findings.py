@@ -1,4 +1,7 @@
-"""Detects problems from the collected facts. Pure functions."""
+"""Judges health, for `coord doctor`, the console, the metrics and so the alerts. Pure functions.
+
+An error or a warning describes the present: it is gone as soon as its cause is.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -10,20 +13,24 @@ from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.lookup import JobStatus
-from coord.workers.jobs.queues import PAUSE
+from coord.workers.jobs.queues import PAUSE, QueueView, waited_ms
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.states import State
+from coord.workers.overview.acknowledgements import as_acknowledged
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots, why_in_short
+from coord.workers.overview.gate_findings import gate_findings
 from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.text import span_text
 from coord.workers.overview.values import Overview
+from coord.workers.pipelines.job_explanation import GATE
 from coord.workers.schedules.plan import is_settled_ahead
 
 __all__ = ["Finding", "Severity", "findings", "is_healthy"]
 
 LATE_MS = 10_000  # what should have happened earlier than this is late
 WAITED_MS = 30_000
+WAITED_LONG_MS = 600_000
 AHEAD_MS = 2_000  # difference to this machine's clock
 SLOW_READ_MS = 250.0
 QUOTA_SHARE = 0.8
@@ -34,7 +41,7 @@ def findings(facts: Facts) -> list[Finding]:
     """Return all findings, the most severe first."""
     found = [*cluster_findings(facts.members, facts.cluster), *_store(facts)]
     if facts.overview is not None:
-        found += [error("hold", f"no worker may enter: {why}") for why in facts.holds]
+        found += [error("hold", f"no worker may enter: {it}").named("held") for it in facts.holds]
         if facts.holds:
             text = "workers that wait are not listed; queues and schedules are unserved meanwhile"
             found.append(note("hold", text))
@@ -47,14 +54,16 @@ def findings(facts: Facts) -> list[Finding]:
         for queue in facts.queues:
             found += _queue(facts, facts.overview, queue)
             found += _dead(f"queue {queue.view.name}", queue, errors[queue.view.name])
-        found += [error(unrun.about, unrun.text) for unrun in facts.overview.unrun]
+        found += [error(it.about, it.text).named("unrunnable") for it in facts.overview.unrun]
         found += _schedules(facts, facts.overview)
         found += run_findings(facts.runs, facts.unix_ms)
+        found += gate_findings(facts.runs, facts.overview.queues, facts.unix_ms)
         found += _limits(facts)
         found += _quotas(facts)
         found += facts.flows
         found += facts.protections
         found += relay_findings(facts.relays, facts.unix_ms)
+    found = [as_acknowledged(each, facts.acknowledgements, facts.unix_ms) for each in found]
     order = list(Severity)
     return sorted(found, key=lambda finding: order.index(finding.severity))
 
@@ -75,9 +84,11 @@ def _quotas(facts: Facts) -> Iterator[Finding]:
             causes = ", ".join(sorted(closed.get(view.name, ())))
             drain = f"open its queue (closed by {causes})" if causes else "add workers"
             helps = f"{drain}, cancel jobs, or raise it: coord quota set {view.name}"
-            yield warning(f"quota {view.name}", f"is full ({view}), and refuses new jobs; {helps}")
+            text = f"is full ({view}), and refuses new jobs; {helps}"
+            yield warning(f"quota {view.name}", text).named("full")
         elif view.share >= QUOTA_SHARE:
-            yield note(f"quota {view.name}", f"is {view.share:.0%} used ({view})")
+            text = f"is {view.share:.0%} used ({view})"
+            yield warning(f"quota {view.name}", text).named("nearly_full")
 
 
 def _store(facts: Facts) -> Iterator[Finding]:
@@ -114,7 +125,7 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
         about = f"worker {worker.name}"
         if worker.version_fault:
             yield error(about, worker.version_fault)
-        yield from (warning(about, text) for text in worker.warnings)
+        yield from (warning(about, text).named("strained") for text in worker.warnings)
         if worker.ending:
             yield note(about, f"was asked to {worker.ending}; it holds {worker.held} jobs")
         times = [worker.started_unix_ms, *(job.started_unix_ms for job in worker.jobs)]
@@ -138,36 +149,49 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
             yield warning(about, text)
         waits += f", the first was enqueued {span_text(oldest_ms)} ago"
     if view.shut:
-        severity = Severity.WARNING if ready or parked else Severity.NOTE
+        is_paused = not all(why.startswith(GATE) for why in view.shut)  # see `gate_findings`
+        severity = Severity.WARNING if is_paused and (ready or parked) else Severity.NOTE
         counts = f"{_jobs(ready)} ready" + (f", {parked} parked" if parked else "")
         text = f"is closed by {', '.join(sorted(view.shut))}; {counts}"
-        yield Finding(severity, about, text, view.shut.get(PAUSE.decode(), ""))
+        yield Finding(severity, about, text, view.shut.get(PAUSE.decode(), ""), "paused")
     elif facts.holds and not queue.served_by:
         pass  # the finding about the hold stands for all queues
     elif parked and not (ready or queue.served_by):
-        yield error(about, f"{_jobs(parked)} parked, and no living worker runs this queue")
+        text = f"{_jobs(parked)} parked, and no living worker runs this queue"
+        yield error(about, text).named("unserved")
     elif ready and not queue.served_by:
-        yield error(about, f"{waits}, and no living worker runs this queue")
+        yield error(about, f"{waits}, and no living worker runs this queue").named("unserved")
     elif ready and (waiting := _waiting_for_others(overview, queue)):
         detail = "\n".join(f"{job} {message}" for job, message in waiting.items())
         text = (
             f"{waits}, and all slots that serve it are held by jobs that wait for others' results"
         )
-        yield error(about, f"{text}: start a worker", detail)
+        yield error(about, f"{text}: start a worker", detail).named("deadlocked")
     elif ready and about in facts.unmoved:
-        yield warning(about, f"{waits}, though {free_slots(overview, queue)} slots are free")
+        text = f"{waits}, though {free_slots(overview, queue)} slots are free"
+        yield warning(about, text).named("waiting")
+    elif ready and _has_waited_long(facts, view):
+        yield warning(about, f"{waits}; its workers do not keep up").named("waiting")
     elif ready and oldest_ms > WAITED_MS:
         yield note(about, waits)
     if view.suspended and not facts.flows:  # which name them by cause, but quick facts lack
         text = f"{_jobs(view.suspended)} suspended until a fix or a decision; see coord errors"
-        yield warning(about, text)
+        yield warning(about, text).named("suspended", view.suspended)
     yield from map(_blocking, queue.blocked)
+
+
+def _has_waited_long(facts: Facts, view: QueueView) -> bool:
+    """Tell whether a job has waited long for a worker; its time at a gate does not count."""
+    opened = (state.since_unix_ms for gate, state in facts.runs.open if gate.queue == view.name)
+    return waited_ms(view, facts.unix_ms) > WAITED_LONG_MS and all(
+        facts.unix_ms - each > WAITED_LONG_MS for each in opened
+    )
 
 
 def _blocking(blocked: tuple[JobStatus, int]) -> Finding:
     dead, count = blocked
     text = f"is dead, and {_jobs(count)} waiting behind it for its order key: retry or delete it"
-    return error(f"job {dead.id}", text)
+    return error(f"job {dead.id}", text).named("blocking")
 
 
 def _waiting_for_others(overview: Overview, queue: QueueFacts) -> dict[str, str]:
@@ -192,10 +216,13 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
         return
     causes = [(found.name, why_in_short(found)) for found in queue.dead]
     causes += [(each.name, each.text) for each in groups if each.dead]
+    ended = (found.ending.ended_unix_ms for found in queue.dead if found.ending)
+    extent = dead, max((*ended, *(each.last_unix_ms for each in groups if each.dead)), default=0)
     missing = sorted({name for name, cause in causes if cause.startswith("no job function named")})
     if missing:
         text = f"jobs died because workers know no function {', '.join(missing)}"
-        yield error(about, f"{text}: start workers with the application that has it")
+        text += ": start workers with the application that has it"
+        yield error(about, text).named("dead", *extent)
     told = [each for each in groups if each.dead][:CAUSES_TOLD]
     lines = [f"{each.dead} x {each.text}" for each in told]
     if (others := dead - sum(each.dead for each in told)) > 0:
@@ -203,7 +230,8 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
     names = ", ".join(
         sorted({each.name for each in told} or {each.name for each in queue.dead})[:CAUSES_TOLD]
     )
-    yield warning(about, f"{_jobs(dead)} dead, of {names}; see coord errors", "\n".join(lines))
+    text = f"{_jobs(dead)} dead, of {names}; see coord errors"
+    yield warning(about, text, "\n".join(lines)).named("dead", *extent)
 
 
 # --- schedules and limits -----------------------------------------------------------------------
@@ -216,13 +244,11 @@ def _schedules(facts: Facts, overview: Overview) -> Iterator[Finding]:
         if next_unix_ms is not None and facts.unix_ms - next_unix_ms > LATE_MS:
             late = span_text(facts.unix_ms - next_unix_ms)
             say = note if facts.holds else error
-            yield say(about, f"was due {late} ago and has not fired")
+            yield say(about, f"was due {late} ago and has not fired").named("late")
         if is_settled_ahead(listed.state, facts.unix_ms):
             until = span_text(listed.state.settled_unix_ms - facts.unix_ms)
             text = f"is settled for the next {until}, as a clock was wrong; the steward corrects it"
-            yield error(about, text)
-        if listed.state.missed:
-            yield warning(about, f"{listed.state.missed} due times were missed so far")
+            yield error(about, text).named("settled_ahead")
 
 
 def _limits(facts: Facts) -> Iterator[Finding]:
@@ -236,6 +262,6 @@ def _limits(facts: Facts) -> Iterator[Finding]:
         if about in facts.unmoved and not any_full:
             what = limit.rule.cost if limit.rule and limit.rule.cost else "jobs"
             passes = "has no rule" if room is None else f"would admit {room} more {what}"
-            yield warning(about, f"{passes}, and {waiting} wait for it")
+            yield warning(about, f"{passes}, and {waiting} wait for it").named("stuck")
         elif room == 0:
             yield note(about, f"is full; {_jobs(waiting)} waiting for it")

@@ -34,18 +34,19 @@ async def find_flow_findings(
 ) -> tuple[Finding, ...]:
     """Return the findings about all durable jobs; `queues` are those with suspended ones."""
     flows, found = FlowStore(store.client, store.places, store.site.timer), list[Finding]()
-    for group in await suspended_groups(
-        store.site, await store.queues() if queues is None else queues
-    ):
+    groups = await suspended_groups(store.site, await store.queues() if queues is None else queues)
+    for group in groups:
         verb = "is" if group.count == 2 else "are"
         more = f", and so {verb} {group.count - 1} more" if group.count > 1 else ""
         text = f"{group.name} is suspended{more}; see coord job show {group.sample}"
-        found.append(warning(f"job {group.sample}", text, group.cause))
+        count = sum(each.count for each in groups if each.queue == group.queue)
+        found.append(warning(f"queue {group.queue}", text, group.cause).named("suspended", count))
     suspects = await _suspects(store)
     ids = sorted(suspects, key=lambda each: not suspects[each])
     for job_id in ids[:JOBS_LOOKED_AT]:
         with suppress(UnknownJob):  # it has just ended
-            found += flow_findings(await flows.view(job_id), store.site.timer.now_unix_ms())
+            about_job = flow_findings(await flows.view(job_id), store.site.timer.now_unix_ms())
+            found += (each.named("durable") for each in about_job)
     if rest := ids[JOBS_LOOKED_AT:]:
         what = (
             "have stopped, or have large journals" if suspects[rest[0]] else "wait without a limit"

@@ -9,6 +9,8 @@ import msgspec
 from attrs import evolve
 
 from coord.diagnostics.members import AsksMembers, Member, read_member_list
+from coord.errors import CoordError
+from coord.protocol.requests import StatusReply
 from coord.recipes.election import Election
 from coord.recipes.mirror import read_all
 from coord.recipes.progress import Progress
@@ -34,12 +36,18 @@ _progress = msgspec.json.Decoder(Progress)
 
 async def read_overview(store: JobStore) -> Overview:
     """Return the current overview."""
+    overview, members, listed = await asyncio.gather(
+        read_job_overview(store), read_members(store), read_member_list(store.client)
+    )
+    return evolve(overview, members=members, listed=listed)
+
+
+async def read_job_overview(store: JobStore) -> Overview:
+    """Return the overview without the members, of which a silent one would delay it."""
     site, client = store.site, store.client
-    reply, leader, members, listed, workers = await asyncio.gather(
+    reply, leader, workers = await asyncio.gather(
         client.get(site.places.steward, limit=1),
         Election(client, site.places.steward).leader(),
-        read_members(store),
-        read_member_list(client),
         living_workers(client, site.places),
     )
     queues, progress, pipelines, schedules = await asyncio.gather(
@@ -49,7 +57,7 @@ async def read_overview(store: JobStore) -> Overview:
     return Overview(
         unix_ms=site.timer.now_unix_ms(),
         revision=reply.revision,
-        members=members,
+        members=(),
         steward="" if leader is None else leader.value.decode(errors="replace") or "(no name)",
         queues=queues[0],
         queues_count=queues[1],
@@ -59,7 +67,6 @@ async def read_overview(store: JobStore) -> Overview:
         pipelines_count=pipelines[1],
         schedules=schedules[0],
         schedules_count=schedules[1],
-        listed=listed,
         unrun=unrun,
         errors=tuple(await error_groups(site)),
     )
@@ -67,11 +74,13 @@ async def read_overview(store: JobStore) -> Overview:
 
 async def read_members(store: JobStore) -> tuple[Member, ...]:
     """Return the members of the cluster, by endpoint; none if the client cannot ask them."""
+    return tuple(Member.of(*each) for each in sorted((await ask_members(store)).items()))
+
+
+async def ask_members(store: JobStore) -> dict[str, StatusReply | CoordError]:
+    """Return the answer of each member by its endpoint; none if the client cannot ask them."""
     client: object = store.client
-    if not isinstance(client, AsksMembers):
-        return ()
-    answers = await client.statuses()
-    return tuple(Member.of(endpoint, answer) for endpoint, answer in sorted(answers.items()))
+    return await client.statuses() if isinstance(client, AsksMembers) else {}
 
 
 async def with_members(overview: Overview, store: JobStore) -> Overview:

@@ -62,15 +62,17 @@ def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator
     for each in reports:
         about, silent_ms = f"outbox {each.name}", now_unix_ms - each.unix_ms
         if silent_ms > LATE_MS:
-            yield error(about, f"no relay has run for {span_text(silent_ms)}; its jobs may wait")
+            text = f"no relay has run for {span_text(silent_ms)}; its jobs may wait"
+            yield error(about, text).named("relay_down")
         elif each.failure:
-            yield error(about, f"its relay fails with {each.failure}; see the relay's log")
+            text = f"its relay fails with {each.failure}; see the relay's log"
+            yield error(about, text).named("relay_down")
         elif each.set_aside:
-            yield warning(about, f"rows set aside: {each.set_aside}; see coord outbox status")
+            text = f"rows set aside: {each.set_aside}; see coord outbox status"
+            yield warning(about, text).named("set_aside", each.set_aside)
         elif each.oldest_ms > LATE_MS:
-            yield warning(
-                about, f"rows waiting: {each.rows}, for up to {span_text(each.oldest_ms)}"
-            )
+            text = f"rows waiting: {each.rows}, for up to {span_text(each.oldest_ms)}"
+            yield warning(about, text).named("waiting")
 
 
 def _prefix(store: JobStore) -> bytes:

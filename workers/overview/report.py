@@ -31,7 +31,8 @@ FOLDER = "coord-doctor"
 def lines(found: Sequence[Finding], *, with_values: bool) -> Iterator[str]:
     """Yield the findings as lines of text."""
     for finding in found:
-        yield f"{finding.severity.value:8} {finding.about}: {finding.text}"
+        known = f" (acknowledged by {finding.acknowledged_by})" if finding.acknowledged_by else ""
+        yield f"{finding.severity.value:8} {finding.about}: {finding.text}{known}"
         if with_values:
             yield from (f"{'':9}{line}" for line in finding.detail.splitlines())
     yield "nothing is wrong" if is_healthy(list(found)) else f"{len(found)} findings"
@@ -123,6 +124,8 @@ def _finding_json(finding: Finding, *, with_values: bool) -> dict[str, str]:
         "about": finding.about,
         "text": finding.text,
     }
+    named = {"problem": finding.problem, "acknowledged_by": finding.acknowledged_by}
+    said |= {field: value for field, value in named.items() if value}
     return said | ({"detail": finding.detail} if with_values else {})
 
 

@@ -11,7 +11,8 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.app.catalog import Catalog
 from coord.workers.errors import UnknownGate, UnknownPipeline
-from coord.workers.gates.evaluation import GateExplanation
+from coord.workers.gates.evaluation import STILL_FILLING, GateExplanation
+from coord.workers.gates.gate import Gate, GateState
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
@@ -19,6 +20,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
+from coord.workers.overview.lost_dues import LostDue, read_lost_dues
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import next_check_unix_ms
@@ -79,6 +81,8 @@ class RunHealth:
         unreadable: the names of schedules that cannot be read, and so never fire.
         living: all living pipelines by id, oldest first.
         shut: what each gate that is shut waits for.
+        open: the gates that are open.
+        lost: the latest due times that were missed, or whose runs have expired.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -89,6 +93,8 @@ class RunHealth:
     unreadable: tuple[str, ...] = ()
     living: tuple[tuple[str, Run], ...] = ()
     shut: tuple[GateExplanation, ...] = ()
+    open: tuple[tuple[Gate, GateState], ...] = ()
+    lost: tuple[LostDue, ...] = ()
 
 
 async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None) -> RunHealth:
@@ -97,7 +103,8 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
     pipelines = PipelineStore(site.client, site.places, site.timer)
     if schedules is None:
         schedules = await ScheduleStore(site.client, site.places, site.timer).list()
-    living, shut = tuple([each async for each in _living(pipelines)]), await _shut_gates(site)
+    living = tuple([each async for each in _living(pipelines)])
+    opened, shut = await _gates(site)
     return RunHealth(
         await _schedules(site, schedules),
         await _failed(site),
@@ -107,10 +114,15 @@ async def read_run_health(site: Site, schedules: Sequence[Listed] | None = None)
         await _unreadable(site, schedules),
         living,
         shut,
+        opened,
+        await read_lost_dues(site, schedules),
     )
 
 
-async def _shut_gates(site: Site) -> tuple[GateExplanation, ...]:
+async def _gates(
+    site: Site,
+) -> tuple[tuple[tuple[Gate, GateState], ...], tuple[GateExplanation, ...]]:
+    """Return the gates that are open, and the explanations of the others."""
     gates = GateStore(site.client, site.places, site.timer)
 
     async def explain(name: str) -> GateExplanation | None:
@@ -119,14 +131,16 @@ async def _shut_gates(site: Site) -> tuple[GateExplanation, ...]:
         return None
 
     with if_permitted():
-        names = [gate.name for gate, state in await gates.list() if not state.is_open]
-        return tuple(filter(None, await with_each(names, explain)))
-    return ()
+        listed = await gates.list()
+        names = [gate.name for gate, state in listed if not state.is_open]
+        opened = tuple((gate, state) for gate, state in listed if state.is_open)
+        return opened, tuple(filter(None, await with_each(names, explain)))
+    return (), ()
 
 
 def _why_stuck(gate: GateExplanation) -> Iterable[str]:
     failed = (f"it has failed: {why}" for why in gate.state.by)
-    return failed if gate.state.has_failed else gate.warnings
+    return failed if gate.state.has_failed else (it for it in gate.warnings if it != STILL_FILLING)
 
 
 def advanced_unix_ms(run: Run) -> int:

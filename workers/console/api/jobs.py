@@ -9,6 +9,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.recipes.parts.paging import read_keys
 from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.app.json_form import as_json
 from coord.workers.console.api.flows import journal_of
@@ -24,6 +25,7 @@ from coord.workers.console.responses import (
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.encoded import described_args
 from coord.workers.jobs.headers import RUN
 from coord.workers.jobs.job import JobId
@@ -65,6 +67,7 @@ JOB_ROW = {
     **{"id": str, "queue": str, "state": str, "name": str, "attempt": int, "worker": str},
     **{"attempts_max": int | None, "tags": list[str], "args": str, "signals": list[str]},
     **{"created_unix_ms": int, "due_unix_ms": int, "ended_unix_ms": int, "why": str},
+    **{"is_suspended?": bool},
 }
 CHANGED = {"done": int, "refused": [{"id": str, "error": str}], "warnings": list[str], "after": str}
 _DETAILS = {
@@ -138,11 +141,10 @@ async def list_jobs(
     console, match = console_of(request), _match_of(request)
     if order:
         found = await _newest(console, match, limit, after)
-        jobs = await _with_causes(console, Page(found.jobs, found.after))
-        return {"jobs": [job_row(each) for each in jobs], "after": found.after, "left": found.left}
+        rows = await _rows(console, Page(found.jobs, found.after))
+        return {"jobs": rows, "after": found.after, "left": found.left}
     page = await _search(console, match, frozenset(State), limit, after)
-    jobs = await _with_causes(console, page)
-    return {"jobs": [job_row(found) for found in jobs], "after": page.after}
+    return {"jobs": await _rows(console, page), "after": page.after}
 
 
 @operation(
@@ -338,6 +340,15 @@ async def _search(
     queues = sorted(match.queue or await console.jobs.queues())
     states = among & set(match.state) if match.state else among
     return await search(console.jobs.site, queues, states, match, limit, after)
+
+
+async def _rows(console: Console, page: Page) -> list[dict[str, Any]]:
+    """Return the jobs of a page as lists show them, with the mark of those that are suspended."""
+    jobs, places = await _with_causes(console, page), console.jobs.places
+    later = [it.id for it in jobs if it.state is State.LATER and it.job and it.job.is_durable]
+    marks = await read_keys(console.jobs.client, [FlowKeys(places, it).suspended for it in later])
+    suspended = {job_id for job_id, mark in zip(later, marks, strict=True) if mark}
+    return [job_row(it) | ({"is_suspended": True} if it.id in suspended else {}) for it in jobs]
 
 
 async def _with_causes(console: Console, page: Page) -> list[JobStatus]:

@@ -8,7 +8,7 @@ from coord.workers.app import json_form
 from coord.workers.console.api.activity import marks_since
 from coord.workers.console.api.statistics import last_hour
 from coord.workers.console.console import console_of
-from coord.workers.console.needs import Need, find_needs
+from coord.workers.console.needs import ACKNOWLEDGED, Need, find_needs
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.console.overview_cache import Sample
 from coord.workers.overview.text import as_json, head
@@ -21,6 +21,7 @@ from coord.workers.overview.text import as_json, head
     answer={
         "head": [{"text": str, "bad": bool}],
         "needs": list[Need],
+        "acknowledged": list[Need],
         "queues_count": int,
         "last_hour": JsonObject,
         "samples": list[Sample],
@@ -31,10 +32,12 @@ async def show(request: Request) -> dict[str, Any]:
     """Return what `coord top` shows, what needs attention, and samples for the charts."""
     console = console_of(request)
     overview, rates = await console.overviews.read()
+    needs = await find_needs(console, overview)
     return {
         **as_json(overview, rates),
         "head": [{"text": text, "bad": bad} for text, bad in head(overview)],
-        "needs": json_form.as_json(await find_needs(console, overview)),
+        "needs": json_form.as_json([it for it in needs if it.severity != ACKNOWLEDGED]),
+        "acknowledged": json_form.as_json([it for it in needs if it.severity == ACKNOWLEDGED]),
         "queues_count": overview.queues_count,
         "last_hour": await last_hour(console),
         "samples": json_form.as_json(list(console.overviews.samples)),

@@ -6,16 +6,17 @@ from typing import Any
 import msgspec
 from starlette.requests import Request
 
-from coord.diagnostics.members import leader_text, read_member_list
-from coord.errors import Refused
+from coord.diagnostics.members import Member, leader_text, read_member_list
+from coord.errors import CoordError, Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
+from coord.workers.console.live_feed import LOG_IN
 from coord.workers.console.operation import (
     JsonObject,
     Operation,
     operation,
 )
-from coord.workers.overview.reader import read_members
+from coord.workers.overview.reader import ask_members
 from coord.workers.overview.text import member_json
 from coord.workers.worker_registry import WorkerCommand, knowing_workers, send_command
 
@@ -43,7 +44,11 @@ async def list_workers(request: Request) -> list[dict[str, Any]]:
 async def list_members(request: Request) -> dict[str, Any]:
     """Return the members of the cluster, as each reports itself and as the leader lists them."""
     jobs = console_of(request).jobs
-    members, listed = await asyncio.gather(read_members(jobs), read_member_list(jobs.client))
+    answers, listed = await asyncio.gather(ask_members(jobs), read_member_list(jobs.client))
+    for answer in answers.values():
+        if isinstance(answer, CoordError) and answer.code in LOG_IN:
+            raise answer  # which says nothing about the member
+    members = [Member.of(*each) for each in sorted(answers.items())]
     return {
         "leader": leader_text(members),
         "members": [member_json(member) for member in members],

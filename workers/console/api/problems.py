@@ -1,0 +1,73 @@
+"""List the problems that `coord doctor` reports; acknowledge them, and take that back."""
+
+from typing import Annotated
+
+import msgspec
+from starlette.requests import Request
+
+from coord.diagnostics.finding import Finding, warning
+from coord.workers.console.console import console_of
+from coord.workers.console.needs import Seen
+from coord.workers.console.operation import Body, Done, operation
+from coord.workers.overview.problems import ProblemStore
+
+PROBLEMS_MAX = 1_000  # in one request
+
+
+class Problem(Seen, frozen=True, kw_only=True):
+    """An error or a warning; a note if somebody has acknowledged it."""
+
+    severity: str
+    text: str
+    acknowledged_by: str
+
+
+class SeenProblems(Body, frozen=True):
+    """Some problems, as they were listed."""
+
+    problems: Annotated[list[Seen], msgspec.Meta(max_length=PROBLEMS_MAX)]
+
+
+class KnownProblems(SeenProblems, frozen=True):
+    """Problems to acknowledge. The default time is a year for what is over, and else a day."""
+
+    reason: str = ""
+    duration_s: float | None = None
+
+
+@operation("GET /problems")
+async def list_problems(request: Request) -> list[Problem]:
+    """Return the errors and warnings, and then the acknowledged problems. It can take a second."""
+    return [
+        Problem(
+            each.about,
+            each.problem,
+            each.extent,
+            severity=each.severity.value,
+            text=each.text,
+            acknowledged_by=each.acknowledged_by,
+        )
+        for each in await ProblemStore(console_of(request).jobs).list()
+    ]
+
+
+@operation("POST /problems/acknowledge")
+async def acknowledge_problems(request: Request, body: KnownProblems) -> Done:
+    """Make notes of problems, each until it gets worse than it was listed, or happens again."""
+    console = console_of(request)
+    await ProblemStore(console.jobs).acknowledge(
+        _findings(body), body.reason, duration=body.duration_s, by=console.user
+    )
+    return Done()
+
+
+@operation("POST /problems/withdraw")
+async def withdraw_acknowledgements(request: Request, body: SeenProblems) -> Done:
+    """Let acknowledged problems count again."""
+    console = console_of(request)
+    await ProblemStore(console.jobs).withdraw(_findings(body), by=console.user)
+    return Done()
+
+
+def _findings(body: SeenProblems) -> list[Finding]:
+    return [warning(it.about, "").named(it.problem, *it.extent) for it in body.problems]

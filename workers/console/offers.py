@@ -1,0 +1,126 @@
+"""The actions that the overview offers for a problem, each with what its question says."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from coord.workers.gates.gate import Gate
+from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.run_info import due_text
+from coord.workers.jobs.states import State
+from coord.workers.overview.lost_dues import LostDue
+from coord.workers.overview.run_health import ScheduleHealth
+from coord.workers.pipelines.run import Run
+from coord.workers.views.redaction import redacted
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """An action that can help: POST `body` to `path`, after asking `question` if there is one.
+
+    Attributes:
+        changes: for the question, each a label with the texts before and after.
+        effect: what will be sent or repeated.
+        arguments: those of the job that it starts, without secrets.
+        subject: what it changes, for messages; "" if the path tells.
+    """
+
+    label: str
+    path: str
+    body: dict[str, Any] = {}
+    question: str = ""
+    changes: tuple[tuple[str, str, str], ...] = ()
+    effect: str = ""
+    arguments: dict[str, Any] = {}
+    subject: str = ""
+
+
+def queue_offers(queue: QueueView, revision: int) -> Iterator[Offer]:
+    """Yield what helps a queue that is paused, or has dead jobs at a revision."""
+    name = queue.name
+    if "pause" in queue.shut:
+        waiting = jobs_text(queue.counts[State.READY] + queue.counts[State.PARKED])
+        yield Offer(
+            "Resume",
+            f"/api/v1/queues/{name}/resume",
+            question=f"Resume queue {name}?",
+            changes=((f"Queue {name}", "paused", "active"),),
+            effect=f"What has waited then starts: {waiting} at present.",
+        )
+    if dead := queue.counts[State.DEAD]:
+        match = {"queue": [name], "state": [State.DEAD.value], "until_revision": revision}
+        subject = f"{jobs_text(dead, 'dead ')} of {name}"
+        yield Offer(
+            f"Retry {dead} dead",
+            "/api/v1/bulk/jobs/retry",
+            {"match": match},
+            f"Retry {subject}?",
+            ((jobs_text(dead), "dead", "ready"),),
+            "Each runs again, and repeats what it did before it failed. Finished steps of durable "
+            "functions are not repeated.",
+            subject=subject,
+        )
+
+
+def retry_offer(pipeline: str, run: Run) -> Offer:
+    """Return the offer to continue a failed pipeline."""
+    return Offer(
+        "Retry the pipeline",
+        f"/api/v1/pipelines/{pipeline}/retry",
+        question=f"Continue {run.title}?",
+        changes=tuple((f"Stage {name}", "failed", "running") for name in run.causes),
+        effect="Its failed jobs run again, and so do stages that have used their failure.",
+        subject=run.title,
+    )
+
+
+def make_up_offer(lost: LostDue) -> Offer:
+    """Return the offer to start the run that a schedule has lost."""
+    schedule, due = lost.listed.schedule, due_text(lost.due)
+    for_due = {} if lost.is_for_now else {"due": lost.due.isoformat()}
+    return Offer(
+        "Run it late",
+        f"/api/v1/schedules/{schedule.name}/run",
+        {"revision": lost.listed.revision, **for_due},
+        f"Make up for {schedule.title or schedule.name} of {due}?",
+        ((f"Run of {due}", lost.how, "starts now"),),
+        f"It runs {schedule.runs} once, with the settings that the schedule has now.",
+        redacted(described_args(schedule.job.args)),
+    )
+
+
+def backfill_offers(health: ScheduleHealth) -> Iterator[Offer]:
+    """Yield the offer to resume the backfill of a schedule, if that is paused."""
+    if (backfill := health.backfill) and backfill.paused:
+        name = health.schedule.name
+        yield Offer(
+            "Resume the backfill",
+            f"/api/v1/schedules/{name}/backfill/resume",
+            {"period": (backfill.after_unix_ms, backfill.until_unix_ms)},
+            f"Resume the backfill of {name}?",
+            (("Backfill", "paused", "running"),),
+            f"It starts its remaining runs: {backfill.total - backfill.started}.",
+        )
+
+
+def shut_offer(gate: Gate) -> Offer:
+    """Return the offer to shut a gate that is held open."""
+    return Offer(
+        "Shut",
+        f"/api/v1/gates/{gate.name}/shut",
+        question=f"Shut gate {gate.name}?",
+        changes=((f"Gate {gate.name}", "held open", "opens by its conditions"),),
+        effect="Jobs wait for its conditions again. Running ones go on.",
+    )
+
+
+def approval(path: str, signal: str, subject: str, body: dict[str, Any], effect: str) -> Offer:
+    """Return the offer to give a signal."""
+    question, changes = f"Approve {signal} for {subject}?", ((signal, "missing", "approved"),)
+    return Offer(f"Approve {signal}", path, body, question, changes, effect, subject=subject)
+
+
+def jobs_text(count: int, kind: str = "") -> str:
+    """Return "1 job" or "2 dead jobs"."""
+    return f"{count} {kind}job{'' if count == 1 else 's'}"

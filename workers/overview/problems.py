@@ -1,0 +1,101 @@
+"""ProblemStore: lists the problems of a job space, and acknowledges them."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from coord.aliases import Duration, milliseconds
+from coord.client import ops
+from coord.diagnostics.finding import Finding, Severity
+from coord.errors import ErrorCode, Misuse
+from coord.process.user import this_person
+from coord.protocol.requests import TxnOp
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.activity import DETAIL_CHARS_MAX
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.acknowledgements import Acknowledgement, name_of
+from coord.workers.overview.facts import find_facts
+from coord.workers.overview.findings import findings
+
+WRITTEN_AT_ONCE = 200
+YEAR_MS = 365 * DAY_MS
+EVENTS = frozenset({"dead", "failed", "missed", "expired"})
+"""The problems that are over, and whose extent tells the next time from the last."""
+
+
+class ProblemStore:
+    """The problems of one job space, as `coord doctor`, the console and the alerts report them."""
+
+    def __init__(self, jobs: JobStore) -> None:
+        self._jobs = jobs
+
+    async def list(self) -> tuple[Finding, ...]:
+        """Return the errors and warnings, and then the problems that are acknowledged."""
+        found = findings(await find_facts(self._jobs))
+        return tuple(it for it in found if it.severity is not Severity.NOTE or it.acknowledged_by)
+
+    async def acknowledge(
+        self,
+        problems: Sequence[Finding],
+        reason: str = "",
+        *,
+        duration: Duration | None = None,
+        by: str = "",
+    ) -> None:
+        """Make notes of problems, each until it gets worse than it is here, or happens again.
+
+        If the call fails, some may be acknowledged. Repeating it does no harm.
+
+        Args:
+            problems: some from `list`.
+            reason: a text for people.
+            duration: how long at most. By default a year for what is over (dead jobs, failed
+                pipelines, missed and expired due times), and a day for what goes on.
+            by: who says so; by default, the user.
+
+        Raises:
+            Misuse: a finding has no `problem`, the duration is not within a year, or the reason
+                has more than 500 characters. Nothing was done.
+        """
+        given_ms = None if duration is None else milliseconds("duration", duration)
+        if given_ms is not None and not 0 < given_ms <= YEAR_MS:
+            raise _invalid("the duration must be positive, and at most a year")
+        if len(reason) > DETAIL_CHARS_MAX:
+            raise _invalid(f"a reason of {len(reason)} characters; {DETAIL_CHARS_MAX} are allowed")
+        if unnamed := [each.about for each in problems if not each.problem]:
+            raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged, only mended")
+        site, by = self._jobs.site, by or await user_of(self._jobs.client) or this_person()
+
+        async def storing(problem: Finding) -> TxnOp:
+            for_ms = given_ms or (YEAR_MS if problem.problem in EVENTS else DAY_MS)
+            said = Acknowledgement(by, site.timer.now_unix_ms() + for_ms, problem.extent, reason)
+            lease = await site.leases.lease_for(for_ms)
+            return ops.put(self._key(name_of(problem)), msgspec.json.encode(said), lease=lease)
+
+        async def write() -> None:
+            await self._write([*{name_of(it): await storing(it) for it in problems}.values()])
+
+        await site.leases.retrying(write)
+        await self._record("acknowledge", problems, reason, by)
+
+    async def withdraw(self, problems: Sequence[Finding], *, by: str = "") -> None:
+        """Let acknowledged problems count again. If the call fails, some may do so already."""
+        await self._write([ops.delete(self._key(each)) for each in {*map(name_of, problems)}])
+        await self._record("withdraw acknowledgement", problems, "", by)
+
+    def _key(self, name: str) -> bytes:
+        return self._jobs.places.acknowledgements + name.encode()
+
+    async def _write(self, steps: Sequence[TxnOp]) -> None:
+        for first in range(0, len(steps), WRITTEN_AT_ONCE):
+            await self._jobs.client.txn(success=steps[first : first + WRITTEN_AT_ONCE])
+
+    async def _record(self, action: str, problems: Sequence[Finding], reason: str, by: str) -> None:
+        for about in dict.fromkeys(each.about for each in problems):
+            kind, _, name = about.partition(" ")
+            await self._jobs.activity.record(action, kind, name, reason, by)
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)
