@@ -60,6 +60,7 @@ class Shop:
         from coord.workers.console.console import Console
         from coord.workers.console.needs import find_needs
 
+        await in_office(self.store.client)
         overview = await read_overview(self.store)
         every = findings(await quick_facts(self.store, overview))
         found = [each for each in every if each.severity is not Severity.NOTE]
@@ -85,7 +86,6 @@ def in_shop(test):
             sent.append(1 / (not is_broken))
 
         async with AsyncKit(app, start="2026-01-07T08:00") as kit:
-            await in_office(kit.store.client)
             await on_the_roll(kit.store.client, entry("w", "push"))
             await test(Shop(kit, sent))
 

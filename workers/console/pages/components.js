@@ -201,6 +201,7 @@ export const isSecondClick = (event) => event.detail > 1;
 /** What a request changes, for messages. */
 export function subjectOf(path, { ids = null }) {
   if (ids) return ids.length === 1 ? `job ${ids[0]}` : plural(ids.length, "job");
+  if (path.includes("/bulk/")) return `the matching ${path.split("/bulk/")[1].split("/")[0]}`;
   const [group, name] = path.replace(/^\/api\/(v1\/)?/, "").split("/");
   return `${group.slice(0, -1)} ${decodeURIComponent(name)}`;
 }
@@ -230,19 +231,9 @@ export function errorText({ outcome, message }, subject = "") {
   return `${outcome === "partly done" ? "Partly" : "Not"} done${about}: ${message}`;
 }
 
-/** What to know before jobs are deleted. */
-export const skippedUndos = () =>
-  h(
-    "p",
-    null,
-    "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, or use ",
-    h("code", null, "coord job retry --undo ID"),
-    " if it is dead.",
-  );
-
 /** What a change does, for its question: a table of before and after, and what will be sent or repeated.
  *
- * @param {any[][]} rows each [label, before, after], or [label, after] for something new; false is left out
+ * @param {any[][]} rows each [label, before, after], or [label, value] for what is new or stays; false is left out
  * @param {...any} effects sentences */
 export function beforeAndAfter(rows, ...effects) {
   const shown = rows.filter(Boolean);
@@ -253,8 +244,8 @@ export function beforeAndAfter(rows, ...effects) {
       "tr",
       null,
       h("th", { scope: "row" }, label),
-      hasBefore && h("td", null, values.at(-2)),
-      h("td", { class: "after" }, values.at(-1)),
+      values.length > 1 && h("td", null, values[0]),
+      h("td", { class: "after", colspan: hasBefore && values.length === 1 && 2 }, values.at(-1)),
     );
   const heads = titles.map((title) => h("th", { scope: "col" }, title));
   return [

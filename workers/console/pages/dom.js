@@ -96,12 +96,18 @@ function inOldOrder(old, fresh) {
   return held;
 }
 
+function hasSelectedText(element) {
+  const selection = getSelection();
+  return !selection.isCollapsed && [selection.anchorNode, selection.focusNode].some((end) => element.contains(end));
+}
+
 function isSameElement(now, next) {
   return now.nodeName === next.nodeName && now.dataset?.key === next.dataset?.key;
 }
 
 function update(now, next) {
   if (now.busy) return; // a button whose request is running, or a chart that is being read
+  if (now.matches(".tail") && hasSelectedText(now)) return; // a log that goes on would move away under it
   for (const { name } of [...now.attributes]) {
     if (!next.hasAttribute(name) && name !== "open") now.removeAttribute(name);
   }

@@ -3,20 +3,11 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
-import {
-  actionButton,
-  emptyText,
-  facts,
-  link,
-  notify,
-  pageHeader,
-  relativeTime,
-  skippedUndos,
-  table,
-} from "./components.js";
+import { actionButton, emptyText, facts, link, notify, pageHeader, relativeTime, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./log.js";
+import { decisionChange, decisionLabel, jobChange } from "./questions.js";
 
 const causes = new Map(); // the opened tracebacks, by group
 
@@ -55,26 +46,26 @@ export function view({ groups, times, suspended }, { query }, tools) {
   ];
 }
 
-const CHOICES = {
-  same: ["Keep the record", "get the recorded result"],
-  new: ["Follow the code", "follow the code"],
-  again: ["Run the step again", "run a step again that may have had its effect"],
-  drop: ["Drop the signal", "drop the signal"],
-};
-
 function suspendedCard(group, { refresh }) {
   const decide = (choice) =>
     actionButton(
-      CHOICES[choice][0],
+      decisionLabel(choice),
       `/api/v1/jobs/${group.sample}/resolve/all`,
       { choice },
       {
-        question: `Let all jobs of ${group.name} with this cause, in all queues, ${CHOICES[choice][1]}?`,
-        details: group.cause,
+        question: `${decisionLabel(choice)} for all jobs of ${group.name} with this cause, in all queues?`,
+        details: async () => {
+          const { journal } = await get(`/api/v1/jobs/${group.sample}/details`);
+          const subject = `${plural(group.count, "job")} in ${group.queue}`;
+          return [
+            h("p", { class: "quiet" }, group.cause),
+            decisionChange(choice, subject, journal, "These are the values of one job. Each has its own."),
+          ];
+        },
         subject: group.name,
         onDone: ({ done }) => {
           notify(
-            `${CHOICES[choice][0]}: ${plural(done, "job")} of ${group.name} ${done === 1 ? "continues" : "continue"}`,
+            `${decisionLabel(choice)}: ${plural(done, "job")} of ${group.name} ${done === 1 ? "continues" : "continue"}`,
           );
           return refresh();
         },
@@ -115,7 +106,7 @@ function card(group, times, { refresh, draw }) {
       {
         subject: group.name,
         question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`,
-        details: verb === "Discard" ? skippedUndos() : undefined,
+        details: jobChange(verb === "Discard" ? "delete" : "retry", plural(group.dead, "job"), `dead: ${group.text}`),
         style,
         onDone: refresh,
         queue: group.queue,
@@ -128,6 +119,7 @@ function card(group, times, { refresh, draw }) {
     { until_unix_ms: group.last_unix_ms },
     {
       question: `Run ${plural(group.retrying, "retrying job")} of ${group.name} now?`,
+      details: jobChange("wake", plural(group.retrying, "job"), "waiting for a retry"),
       onDone: refresh,
       rights: "/api/v1/jobs/wake",
       subject: group.name,

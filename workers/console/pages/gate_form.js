@@ -1,9 +1,10 @@
 // The form to create or edit a gate. Nothing is changed before it is saved.
 
+import { labelOf, valueText } from "./argument_fields.js";
 import { h } from "./dom.js";
-import { askToConfirm, change, errorText, notify } from "./components.js";
+import { askToConfirm, beforeAndAfter, change, errorText, notify } from "./components.js";
 import { draftPlace } from "./drafts.js";
-import { browserZone, dateTimeField } from "./format.js";
+import { browserZone, dateTimeField, formatDuration, formatTime } from "./format.js";
 
 /** @type {Record<string, [label: string, blank: () => object]>} */
 const KINDS = {
@@ -30,6 +31,16 @@ const REARMS = {
   never: "stays open",
   empty: "closes after each batch",
   unmet: "closes when the conditions no longer hold",
+};
+
+/** @type {Record<string, [label: string, words: (value: any) => string]>} */
+const SETTINGS = {
+  condition: ["It opens when", conditionText],
+  queue: ["Queue", (name) => name || "none"],
+  rearm: ["Once open, it", (rearm) => REARMS[rearm]],
+  hold_returned: ["Retries wait for the next batch", valueText],
+  admit_late: ["Late jobs join a batch", valueText],
+  note: ["Note", valueText],
 };
 
 let draft = null; // {gate, before}: the edited gate, and the saved one
@@ -90,7 +101,7 @@ export function form({ draw, refresh, go }, now = null) {
   const save = async (event) => {
     event.preventDefault();
     const { name, condition, ...others } = gate;
-    if (before && !(await askToConfirm(`Save gate ${name}? It opens at once if its conditions hold.`, "Save"))) return;
+    if (before && !(await askToConfirm(`Save gate ${name}?`, "Save", comparison(now)))) return;
     try {
       await change(`gate ${name}`, `/api/v1/gates/${encodeURIComponent(name)}/set`, {
         ...others,
@@ -173,6 +184,28 @@ function takeOver(now) {
     before[name] = saved[name];
     gate[name] = name === "condition" ? structuredClone(asGroup(saved[name])) : saved[name];
   }
+}
+
+/** The changed settings, before and after. */
+function comparison(now) {
+  const { gate, before } = draft;
+  const rows = Object.entries(SETTINGS)
+    .map(([name, [label, words]]) => [label, words(before[name]), words(gate[name])])
+    .filter(([, old, fresh]) => old !== fresh);
+  return beforeAndAfter(rows, effect(now), "If its conditions hold, it opens at once, and its waiting jobs start.");
+}
+
+/** A condition with the words of the form. */
+function conditionText(condition) {
+  const { type, of, ...others } = plain(condition);
+  const field = ([name, value]) => {
+    if (name.endsWith("_unix_ms")) return formatTime(value);
+    return name.endsWith("_ms")
+      ? `${labelOf(name.slice(0, -3)).toLowerCase()} ${formatDuration(value, 4)}`
+      : `${labelOf(name).toLowerCase()} ${valueText(value)}`;
+  };
+  const parts = of ? of.map(conditionText) : Object.entries(others).sort().map(field);
+  return `${KINDS[type]?.[0] ?? type} (${parts.join(of ? "; " : ", ")})`;
 }
 
 /** What happens to the gate if the form is saved now. */

@@ -2,7 +2,16 @@
 
 import { get, isAllowed } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, badge, elapsedTime, emptyText, link, pageHeader, relativeTime } from "./components.js";
+import {
+  actionButton,
+  badge,
+  beforeAndAfter,
+  elapsedTime,
+  emptyText,
+  link,
+  pageHeader,
+  relativeTime,
+} from "./components.js";
 import { formatDuration, formatNumber, localTimes, plural } from "./format.js";
 
 const SLOTS_MAX = 50;
@@ -31,6 +40,31 @@ export function view(gates, _route, { refresh }) {
           ),
         )
       : emptyText("There are no gates. A gate keeps a queue closed until its conditions hold."),
+  ];
+}
+
+const released = ({ queue, ready }) => (queue ? `That releases ${plural(ready ?? 0, "job")} at present.` : "");
+
+/** What opening a gate by hand does. One for batches releases one, unless the person chooses otherwise. */
+function opening(gate) {
+  const lasting = gate.rearm === "never" ? "open for good" : "open until somebody shuts it";
+  if (gate.rearm !== "empty")
+    return beforeAndAfter([[`Gate ${gate.name}`, "shut", lasting]], `${released(gate)} Later jobs pass too.`);
+  const either = (one, all) => [h("span", { class: "one-batch" }, one), h("span", { class: "all-batches" }, all)];
+  return [
+    beforeAndAfter(
+      [
+        [`Gate ${gate.name}`, "shut", either("open for one batch", lasting)],
+        ["Later jobs", "wait", either("wait for its conditions again", "pass without its conditions")],
+      ],
+      released(gate),
+    ),
+    h(
+      "label",
+      { class: "choice" },
+      h("input", { type: "checkbox", name: "one_batch", checked: true }),
+      "Release only this batch",
+    ),
   ];
 }
 
@@ -70,13 +104,22 @@ export function body(gate, refresh) {
           `Approve ${signal}`,
           `${at}/signal`,
           { signal, ...shown },
-          { question: `Approve ${signal} for gate ${gate.name}?`, style: "strong", ...reloads },
+          {
+            question: `Approve ${signal} for gate ${gate.name}?`,
+            details: beforeAndAfter(
+              [[signal, "missing", "approved"]],
+              `The gate opens once its other conditions hold too. ${released(gate)}`,
+            ),
+            style: "strong",
+            ...reloads,
+          },
         ),
       ),
       gate.state.is_open
         ? actionButton("Shut", `${at}/shut`, {}, reloads)
         : actionButton("Open by hand", `${at}/open`, shown, {
             question: `Open ${gate.name} even though its conditions do not hold?`,
+            details: opening(gate),
             ...reloads,
           }),
     ),

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { coloured, logText } from "./log.js";
+import { coloured, searchableLog } from "./log.js";
 import {
   absoluteTime,
   actionButton,
@@ -15,9 +15,10 @@ import {
   pageHeader,
   progressText,
   section,
-  skippedUndos,
+  stateLabel,
 } from "./components.js";
 import { formatShortDuration, formatDuration, localTimes } from "./format.js";
+import { argumentRows, giveUpButton, jobChange } from "./questions.js";
 import { resumeButton } from "./queues.js";
 import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
@@ -39,6 +40,8 @@ export async function load({ name, query }) {
 
 export function view(job, { query }, { refresh, go, draw }) {
   const { ending } = job;
+  const args = (job.job ?? ending)?.args;
+  const state = job.journal?.is_suspended && job.state === "later" ? "suspended" : job.state;
   const actionFor = (action) =>
     actionButton(
       LABELS[action],
@@ -48,15 +51,23 @@ export function view(job, { query }, { refresh, go, draw }) {
         style: action === "retry" ? "strong" : "",
         queue: job.queue,
         question: action === "wake" ? "Run this job now, before it is due?" : `${LABELS[action]} this job?`,
-        details: action === "delete" && job.journal && job.state !== "done" ? skippedUndos() : undefined,
+        details: jobChange(action, job.name, stateLabel(state), {
+          rows: argumentRows(args),
+          mayBeDurable: Boolean(job.journal) && job.state !== "done",
+        }),
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },
     );
   const actions = job.can.filter((action) => action !== "wake" || !job.journal); // a journal has its own button
-  const args = (job.job ?? ending)?.args;
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
-    pageHeader([job.name || "(unknown function)", " ", badge(job.state)], actions.map(actionFor)),
+    pageHeader(
+      [job.name || "(unknown function)", " ", badge(state)],
+      actions.map(actionFor),
+      job.pipeline &&
+        job.state === "dead" &&
+        giveUpButton(job.id, job.name, argumentRows(args), () => go(`/pipelines/${job.pipeline.id}`)),
+    ),
     facts(
       ["Queue", link(`/queues/${job.queue}`, job.queue)],
       ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
@@ -94,7 +105,7 @@ export function view(job, { query }, { refresh, go, draw }) {
                 "ol",
                 { class: "attempts" },
                 job.attempts.map((each, at) =>
-                  attempt(each, at, cause, job.state === "done" && at === job.attempts.length - 1),
+                  attempt(job, each, at, cause, job.state === "done" && at === job.attempts.length - 1),
                 ),
               ),
             )
@@ -183,7 +194,7 @@ function timeline(job) {
   );
 }
 
-function attempt(each, at, shownCause, hasResult) {
+function attempt(job, each, at, shownCause, hasResult) {
   const failed = Boolean(each.cause);
   return h(
     "li",
@@ -202,7 +213,9 @@ function attempt(each, at, shownCause, hasResult) {
         ? h("p", { class: "quiet" }, "Its error is shown above.")
         : h("pre", { tabindex: 0 }, coloured(each.cause))
       : null,
-    each.log ? h("details", null, h("summary", null, "Log"), logText(each.log)) : null,
+    each.log
+      ? h("details", null, h("summary", null, "Log"), searchableLog(each.log, `${job.id} attempt ${at + 1}`))
+      : null,
   );
 }
 
@@ -212,7 +225,7 @@ function liveLog({ id, attempt }, draw) {
   if (Date.now() >= log.nextAt && !document.hidden) readLog(log).then(draw);
   return [
     log.text
-      ? h("div", { role: "log", "aria-label": "Log" }, logText(log.text))
+      ? h("div", { role: "log", "aria-label": "Log" }, searchableLog(log.text, `${id} running`))
       : !log.problem && emptyText(log.text === null ? "Loading…" : "The log is empty."),
     log.problem && h("p", { class: "bad" }, log.problem),
   ];

@@ -14,12 +14,12 @@ import {
   pageHeader,
   pill,
   relativeTime,
-  skippedUndos,
   stateLabel,
   table,
   tabs,
 } from "./components.js";
 import { formatNumber, plural } from "./format.js";
+import { jobChange } from "./questions.js";
 import { savedFilters } from "./saved_filters.js";
 
 const COUNTED = ["held", "ready", "later", "parked", "dead"];
@@ -239,7 +239,11 @@ function actionBar(data, query, states, tools) {
             { ids: [...selected], only_dead: areDead },
             {
               question: `${name(act)} ${plural(selected.size, "job")}?`,
-              details: act === "delete" ? skippedUndos() : undefined,
+              details: jobChange(
+                act,
+                plural(selected.size, "job"),
+                statesText(data.jobs.filter((job) => selected.has(job.id)).map(stateOf)),
+              ),
               onDone: () => {
                 selected.clear();
                 return tools.refresh();
@@ -282,7 +286,8 @@ async function actOnAll(pressed, act, query, tools) {
     const verb = act[0].toUpperCase() + act.slice(1);
     if (!total) return notify(`There are no jobs to ${act}.`);
     const label = `${verb} ${plural(total, "job")}`;
-    if (!(await askToConfirm(`${label}?`, label, act === "delete" ? skippedUndos() : null))) return undefined;
+    if (!(await askToConfirm(`${label}?`, label, jobChange(act, plural(total, "job"), statesText(states)))))
+      return undefined;
     let done = 0,
       refused = 0;
     do {
@@ -310,6 +315,11 @@ async function actOnAll(pressed, act, query, tools) {
   return undefined;
 }
 
+const stateOf = (job) => (job.is_suspended ? "suspended" : job.state);
+const statesText = (states) => [...new Set(states)].map(stateLabel).join(", ");
+const ofOne = (action, job) =>
+  jobChange(action, job.name, stateLabel(stateOf(job)), { rows: [job.args && ["Arguments", job.args]] });
+
 function list(jobs, { draw, refresh }) {
   const checkbox = (job) =>
     h("input", {
@@ -328,14 +338,14 @@ function list(jobs, { draw, refresh }) {
           "Retry",
           "/api/v1/bulk/jobs/retry",
           { ids: [job.id] },
-          { onDone: refresh, queue: job.queue, question: `Retry ${job.name}?` },
+          { onDone: refresh, queue: job.queue, question: `Retry ${job.name}?`, details: () => ofOne("retry", job) },
         )
       : ACTIONS.cancel.includes(job.state)
         ? actionButton(
             "Cancel",
             "/api/v1/bulk/jobs/cancel",
             { ids: [job.id] },
-            { onDone: refresh, queue: job.queue, question: `Cancel ${job.name}?` },
+            { onDone: refresh, queue: job.queue, question: `Cancel ${job.name}?`, details: () => ofOne("cancel", job) },
           )
         : null;
   return table(
@@ -354,7 +364,7 @@ function list(jobs, { draw, refresh }) {
           ),
         ],
       ],
-      ["state", (job) => badge(job.state)],
+      ["state", (job) => badge(stateOf(job))],
       ["queue", (job) => job.queue],
       ["attempt", (job) => (job.attempts_max ? `${job.attempt} of ${job.attempts_max}` : job.attempt), "number"],
       ["enqueued", (job) => relativeTime(job.created_unix_ms)],
@@ -365,7 +375,7 @@ function list(jobs, { draw, refresh }) {
             ? `on ${job.worker}`
             : job.signals.length
               ? `waits for signal ${job.signals.join(" or ")}`
-              : job.due_unix_ms
+              : job.due_unix_ms && !job.is_suspended
                 ? ["due ", relativeTime(job.due_unix_ms)]
                 : h("span", { class: "cause" }, job.why),
       ],

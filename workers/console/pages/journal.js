@@ -1,10 +1,12 @@
 // The calls of a durable function on a time axis, with what a person can do about each.
 
-import { absoluteTime, actionButton, badge, facts, jsonText, link, section } from "./components.js";
+import { valueText } from "./argument_fields.js";
+import { absoluteTime, actionButton, badge, beforeAndAfter, facts, jsonText, link, section } from "./components.js";
 import { h } from "./dom.js";
 import { localTimes } from "./format.js";
 import { parseTyped } from "./json.js";
-import { logText } from "./log.js";
+import { logText, searchableLog } from "./log.js";
+import { argumentRows, decisionChange, decisionLabel } from "./questions.js";
 import { detail, timeAxis } from "./time_axis.js";
 
 const WAITS = {
@@ -32,10 +34,16 @@ export function journal(job, query, refresh) {
   const keyOf = (row) => `${row.name} ${row.started_unix_ms}`;
   const selected =
     rows.find((row) => keyOf(row) === query.get("step")) ?? rows.findLast((row) => row.can_answer) ?? rows.at(-1);
-  const act = (label, action, body, question, done = undefined) =>
-    actionButton(label, `/api/v1${page}/${action}`, body, { question, done, onDone: refresh });
-  const resolve = (label, choice, question) =>
-    choices.includes(choice) && act(label, "resolve", { choice, last_change }, question);
+  const act = (label, action, body, question, details, done = undefined) =>
+    actionButton(label, `/api/v1${page}/${action}`, body, { question, details, done, onDone: refresh });
+  const resolve = (choice) =>
+    act(
+      decisionLabel(choice),
+      "resolve",
+      { choice, last_change },
+      `${decisionLabel(choice)} for this job?`,
+      decisionChange(choice, job.name, job.journal),
+    );
   const unlessOffered = (command, signal) => (rows.some((row) => row.signal === signal) ? "" : command);
   const axisRow = (row) => ({
     key: keyOf(row),
@@ -67,11 +75,18 @@ export function journal(job, query, refresh) {
       h(
         "div",
         { class: "acts" },
-        resolve("Same call", "same", "Give this call the recorded result?"),
-        resolve("New call", "new", "Run this call as a new one?"),
-        resolve("Run again", "again", "Run this step again? It may already have had its effect."),
-        resolve("Drop the signal", "drop", "Drop this signal, and wait for the next?"),
-        job.state === "later" && act("Wake now", "wake", {}, "Continue this function now?"),
+        choices.map(resolve),
+        job.state === "later" &&
+          act(
+            "Wake now",
+            "wake",
+            {},
+            "Continue this function now?",
+            beforeAndAfter(
+              [[job.name, "waits", "continues now"]],
+              "Finished steps are not repeated. A sleep, or the wait for a retry, ends early.",
+            ),
+          ),
       ),
     ),
     rows.length > 0 && timeAxis(rows.map(axisRow)),
@@ -167,7 +182,7 @@ function details(job, row, act) {
     failures.length
       ? failures.map(({ last, error }) => detail(`Error of attempt ${last}`, logText(error)))
       : detail("Last error", row.error && logText(row.error)),
-    detail("Log", row.log && logText(row.log)),
+    detail("Log", row.log && searchableLog(row.log, `${job.id} ${row.name}`)),
   ];
 }
 
@@ -186,11 +201,22 @@ function actions(job, row, act) {
         "signals",
         () => ({ name: row.signal, value: value() }),
         `Send the signal ${row.signal}?`,
+        () => beforeAndAfter([[row.signal, "awaited", valueText(value())]], "The function continues with this value."),
         "The signal is sent. If the function refuses its value, the wait says why.",
       )
     : isIdle &&
       row.can_answer &&
-      act("Answer", "answer", () => ({ ...step, value: value() }), `Set the result of ${row.name}?`);
+      act(
+        "Answer",
+        "answer",
+        () => ({ ...step, value: value() }),
+        `Set the result of ${row.name}?`,
+        () =>
+          beforeAndAfter(
+            [[row.name, row.status, valueText(value())]],
+            "The step does not run. The function continues with this result.",
+          ),
+      );
   return h(
     "div",
     { class: "acts" },
@@ -200,7 +226,21 @@ function actions(job, row, act) {
     ],
     (isIdle || job.state === "done") &&
       row.source &&
-      act("Redo", "redo", step, `Forget ${row.name} and all later records, and run their steps again?`),
+      act("Redo", "redo", step, `Forget ${row.name} and all later records, and run their steps again?`, () =>
+        redone(job, row),
+      ),
+  );
+}
+
+/** The steps that run again from one on. */
+function redone({ journal }, row) {
+  const steps = journal.rows.slice(journal.rows.indexOf(row)).filter((each) => each.source && !callOf(each).kind);
+  return beforeAndAfter(
+    steps.flatMap((step) => [
+      [step.name, step.status, "runs again"],
+      ...(step === row && typeof row.arguments === "object" ? argumentRows(row.arguments) : []),
+    ]),
+    "What these steps have paid or sent is done a second time. Nothing is undone.",
   );
 }
 

@@ -1,6 +1,7 @@
-// Shows the output of programs in its colours.
+// Shows the output of programs in its colours, searches it, and offers it as a file.
 
-import { h } from "./dom.js";
+import { h, morph } from "./dom.js";
+import { formatNumber, plural } from "./format.js";
 
 // Control sequences, commands such as the title or a link, and escapes of two or three characters.
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it finds
@@ -11,6 +12,57 @@ const LEVEL = new RegExp(`\\b(${Object.keys(LEVELS).join("|")})\\b`);
 
 /** A log, which stays scrolled to its end. */
 export const logText = (text) => h("div", { class: "tail", tabindex: 0 }, h("pre", null, coloured(text)));
+
+const searches = new Map(); // what is typed, by the name of the log
+
+/** The log of an attempt or a step, with a search and a download. `name` is its own, and that of the file. */
+export function searchableLog(text, name) {
+  const wanted = searches.get(name) ?? "";
+  const oninput = ({ currentTarget: field }) => {
+    searches.set(name, field.value);
+    morph(field.closest(".log"), searchableLog(text, name));
+  };
+  const pattern = new RegExp(`(${wanted.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "i");
+  const lines = wanted ? withoutEscapes(text).replace(/\n$/, "").split("\n") : [];
+  const found = lines.filter((line) => pattern.test(line));
+  const marked = (line) => [line.split(pattern).map((part, at) => (at % 2 ? h("mark", null, part) : part)), "\n"];
+  return h(
+    "div",
+    { class: "log" },
+    h(
+      "div",
+      { class: "acts" },
+      h("input", {
+        type: "search",
+        value: wanted,
+        "aria-label": "Search the log",
+        placeholder: "Search the log",
+        oninput,
+      }),
+      h("small", { role: "status" }, wanted && `${formatNumber(found.length)} of ${plural(lines.length, "line")}`),
+      h("button", { type: "button", onclick: () => download(withoutEscapes(text), name) }, "Download"),
+    ),
+    wanted
+      ? h("div", { class: "tail", tabindex: 0, "data-key": wanted }, h("pre", null, fragment(found.map(marked))))
+      : logText(text),
+    text.startsWith("…") && h("small", null, "Only the end is kept. Workers with a larger --job-log-size keep more."),
+  );
+}
+
+const withoutEscapes = (text) => text.replace(new RegExp(ESCAPE, "g"), "");
+
+/** Many nodes as one; they may be more than a call can have arguments. */
+function fragment(parts) {
+  const nodes = document.createDocumentFragment();
+  for (const part of parts.flat(2)) nodes.append(part);
+  return nodes;
+}
+
+function download(text, name) {
+  const href = URL.createObjectURL(new Blob([text], { type: "text/plain;charset=utf-8" }));
+  h("a", { href, download: `${name.replace(/[^\w.-]+/g, "-")}.log` }).click();
+  URL.revokeObjectURL(href);
+}
 
 /** A text as nodes. ANSI colours become those of the theme, which are always readable; other escapes are dropped. */
 export function coloured(text) {

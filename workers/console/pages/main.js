@@ -238,7 +238,7 @@ addEventListener("beforeunload", (event) => hasUnkeptDrafts() && event.preventDe
 addEventListener("popstate", () => open());
 history.scrollRestoration = "manual";
 setInterval(drawStatus, ASK_MS);
-startShell();
+startShell(go);
 open();
 follow();
 setTimeout(

@@ -1,16 +1,25 @@
 // The list of what needs attention.
 
+import { isAllowed } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, emptyText, link } from "./components.js";
+import { askToConfirm, beforeAndAfter, change, emptyText, errorText, link, notify } from "./components.js";
 import { formatNumber, localTimes, plural } from "./format.js";
 import { icon } from "./icons.js";
+import { offerButton, reasonField } from "./questions.js";
 
 const ROWS = 5; // more would not fit on a screen
 const SEVERITIES = {
   error: ["error", "alert"],
   warning: ["warning", "errors"],
   waits: ["waits for approval", "clock"],
+  acknowledged: ["acknowledged", "jobs"],
 };
+const DURATIONS = [
+  ["", "a day if it goes on, else a year"],
+  ["3600", "an hour"],
+  ["604800", "a week"],
+];
+const SUBJECTS_ASKED = 5; // named in a question
 
 /** The needs in their order. Those that differ only in names and numbers are folded into one row. */
 export function needList(needs, refresh) {
@@ -34,7 +43,10 @@ const pattern = ({ severity, kind, texts, details }) =>
   [
     severity,
     kind,
-    texts.join().replace(/(\d+ ?(jobs? (is|are)|min|[dhms])?\b ?)+/g, "#"),
+    texts
+      .join()
+      .replace(/(?<=run of ).*?(?= did not)/g, "")
+      .replace(/(\d+ ?(jobs? (is|are)|min|[dhms])?\b ?)+/g, "#"),
     details.join("\n").replace(/^\d+ x /gm, ""),
   ].join(" ");
 
@@ -54,15 +66,69 @@ function equalRows(group, refresh) {
       h("div", null, heading(plural(group.length, first.kind), first), h("p", null, example)),
       icon("right"),
     ),
-    group.map((need) => row(need, refresh)),
+    [
+      h("li", { class: "all", "data-key": "all" }, acknowledgeButton(group, refresh)),
+      group.map((need) => row(need, refresh)),
+    ],
   );
+}
+
+/** The button that acknowledges the problems of some needs as they are shown, or takes that back. */
+function acknowledgeButton(needs, refresh) {
+  const problems = needs.flatMap((need) => need.problems);
+  const mayWrite = ({ kind, name }) =>
+    isAllowed("/api/v1/problems") || (kind === "schedule" && isAllowed(`/api/v1/schedules/${name}/acknowledge`));
+  if (!problems.length || !needs.every(mayWrite)) return null;
+  const isKnown = needs[0].severity === "acknowledged";
+  const label =
+    (isKnown ? "Take back" : "Acknowledge") + (needs.length > 1 ? ` all ${formatNumber(needs.length)}` : "");
+  const about = needs.length > 1 ? plural(needs.length, needs[0].kind) : titleOf(needs[0]);
+  const after = isKnown ? "needs attention" : "acknowledged";
+  const rows = needs.slice(0, SUBJECTS_ASKED).map((need) => [titleOf(need), localTimes(need.texts.join("; ")), after]);
+  const ask = () =>
+    askToConfirm(
+      isKnown ? `Let ${about} need attention again?` : `Acknowledge the problems of ${about}?`,
+      label,
+      beforeAndAfter(
+        rows,
+        isKnown
+          ? "Alerts report it again."
+          : "Nothing is sent or repeated. It leaves this list and the alerts, until it gets worse or happens again.",
+      ),
+      !isKnown && [
+        reasonField(false),
+        h(
+          "label",
+          null,
+          "At most for",
+          h(
+            "select",
+            { name: "duration" },
+            DURATIONS.map(([value, text]) => h("option", { value }, text)),
+          ),
+        ),
+      ],
+    );
+  const onclick = async () => {
+    const answers = await ask();
+    if (!answers) return;
+    const said = isKnown ? {} : { reason: answers.reason, duration_s: Number(answers.duration) || null };
+    try {
+      await change(about, `/api/v1/problems/${isKnown ? "withdraw" : "acknowledge"}`, { problems, ...said });
+      notify(`${label}: done for ${about}`);
+    } catch (error) {
+      notify(errorText(error, about), "bad");
+    }
+    await refresh();
+  };
+  return h("button", { type: "button", onclick }, label);
 }
 
 function row(need, refresh) {
   const queue = new URLSearchParams({ queue: need.name });
   return h(
     "li",
-    { class: "need", "data-key": `${need.kind} ${need.name}` },
+    { class: "need", "data-key": `${need.severity} ${need.kind} ${need.name}` },
     sign(need),
     h(
       "div",
@@ -78,9 +144,8 @@ function row(need, refresh) {
         (need.dead || need.suspended
           ? link(`/errors?${queue}`, "Show the errors")
           : link(`/jobs?${queue}`, "Show the jobs")),
-      need.offers.map(({ label, path, body, question }) =>
-        actionButton(label, path, body, { question, onDone: refresh }),
-      ),
+      need.offers.map((offer) => offerButton(offer, refresh)),
+      acknowledgeButton([need], refresh),
     ),
   );
 }
@@ -92,9 +157,11 @@ function detail(text) {
   return h("details", null, h("summary", null, lines[0]), h("pre", null, text));
 }
 
+const titleOf = ({ kind, name, title }) => (name ? `${kind} ${title || name}` : kind);
+
 /** What a need is about, with a link to its page. */
-function subject({ kind, name, title: label }) {
-  const title = name ? `${kind} ${label || name}` : kind;
+function subject(need) {
+  const [{ kind, name }, title] = [need, titleOf(need)];
   const page = {
     queue: `/queues/${name}`,
     schedule: `/schedules/${name}`,

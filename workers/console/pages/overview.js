@@ -27,7 +27,17 @@ export function view(data, _route, { refresh }) {
     h(
       "div",
       { class: "two overview" },
-      section("Needs attention", needList(needs, refresh)),
+      section(
+        "Needs attention",
+        needList(needs, refresh),
+        data.acknowledged.length > 0 &&
+          h(
+            "details",
+            { class: "known" },
+            h("summary", null, `${formatNumber(data.acknowledged.length)} acknowledged`),
+            needList(data.acknowledged, refresh),
+          ),
+      ),
       h("div", null, section("Busiest queues", busiestQueues(data.queues)), section("Now and next", nowAndNext(data))),
     ),
     liveCharts(data),

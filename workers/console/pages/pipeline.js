@@ -4,8 +4,9 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { displayJson } from "./json.js";
 import { conditions } from "./gates.js";
-import { absoluteTime, actionButton, badge, facts, link, pageHeader, section } from "./components.js";
+import { absoluteTime, actionButton, badge, beforeAndAfter, facts, link, pageHeader, section } from "./components.js";
 import { formatShortDuration, plural } from "./format.js";
+import { argumentRows, giveUpButton, reasonField } from "./questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
@@ -13,6 +14,9 @@ import { detail, timeAxis } from "./time_axis.js";
 const FAILED_SHOWN = 10;
 const FAILED_STAGES_SHOWN = 5;
 const ENDED = ["done", "failed", "cancelled", "skipped"];
+const STAGES_ASKED = 8; // named in a question
+const RETRIED = "Failed and stopped jobs run again, and so do stages that have used their failure.";
+const CANCELLED = "Waiting jobs are cancelled, and running ones are asked to end.";
 
 export const topic = "all"; // the progress of a stage is that of its jobs
 export const title = ({ name }) => `Pipeline ${name}`;
@@ -40,9 +44,8 @@ export function view(data, _route, { refresh, draw }) {
   const at = `/api/v1/pipelines/${data.id}`;
   const reloads = { onDone: refresh, subject: data.title };
   const runs = ["running", "stopping"].includes(data.state);
-  const cleansUp =
-    runs &&
-    data.stages.some((stage) => stage.when === "always" && ["waiting", "open", "running"].includes(stage.state));
+  const unended = data.stages.filter((stage) => !ENDED.includes(stage.state));
+  const cleansUp = runs && unended.some((stage) => stage.when === "always");
   return [
     pageHeader(
       [data.title, " ", badge(data.state)],
@@ -52,7 +55,15 @@ export function view(data, _route, { refresh, draw }) {
             `Approve ${signal}`,
             `${at}/signals`,
             { name: signal },
-            { question: `Approve ${signal} for ${data.title}?`, style: "strong", ...reloads },
+            {
+              question: `Approve ${signal} for ${data.title}?`,
+              details: beforeAndAfter(
+                [[signal, "missing", "approved"]],
+                `Stage ${stage.name} starts once its other conditions hold too.`,
+              ),
+              style: "strong",
+              ...reloads,
+            },
           ),
         ),
       ),
@@ -61,7 +72,16 @@ export function view(data, _route, { refresh, draw }) {
             "Retry",
             `${at}/retry`,
             {},
-            { question: `Continue ${data.title}? Its failed jobs run again.`, style: "strong", ...reloads },
+            {
+              question: `Continue ${data.title}?`,
+              details: stageChange(
+                data.stages.filter((each) => ["failed", "cancelled"].includes(each.state)),
+                "continues",
+                RETRIED,
+              ),
+              style: "strong",
+              ...reloads,
+            },
           )
         : null,
       runs
@@ -70,7 +90,13 @@ export function view(data, _route, { refresh, draw }) {
             `${at}/cancel`,
             {},
             {
-              question: `Cancel ${data.title}? Waiting jobs are cancelled, and running ones are asked to end.${cleansUp ? " Its clean-up still runs." : ""}`,
+              question: `Cancel ${data.title}?`,
+              details: stageChange(
+                unended.filter((each) => each.when !== "always"),
+                "cancelled",
+                CANCELLED,
+                cleansUp && "Its clean-up still runs.",
+              ),
               ...reloads,
             },
           )
@@ -80,7 +106,11 @@ export function view(data, _route, { refresh, draw }) {
             "Skip clean-up and cancel",
             `${at}/cancel`,
             { hard: true },
-            { question: `Cancel ${data.title}, including the stages that always run?`, ...reloads },
+            {
+              question: `Cancel ${data.title}, including the stages that always run?`,
+              details: stageChange(unended, "cancelled", CANCELLED),
+              ...reloads,
+            },
           )
         : null,
     ),
@@ -100,6 +130,23 @@ export function view(data, _route, { refresh, draw }) {
     ),
     section("Timeline", timeAxis(data.stages.map((stage) => stageRow(data, stage, refresh)))),
   ];
+}
+
+/** The details of a question that changes some stages alike. */
+const stageChange = (stages, after, ...effects) =>
+  beforeAndAfter(
+    [
+      ...stages.slice(0, STAGES_ASKED).map((stage) => [`Stage ${stage.name}`, stage.state, after]),
+      stages.length > STAGES_ASKED && [`${stages.length - STAGES_ASKED} more`, "", after],
+    ],
+    ...effects,
+  );
+
+/** A stage, and all that come after it. */
+function fromStage(data, first) {
+  const names = new Set([first.name]);
+  for (const name of names) for (const each of data.stages) if (each.needs.includes(name)) names.add(each.name);
+  return data.stages.filter((each) => names.has(each.name));
 }
 
 /** Whether the jobs of a stage that did not succeed were all cancelled, as after the failure of another. */
@@ -201,12 +248,12 @@ function spansOf(data, stage) {
 }
 
 function details(data, stage, refresh) {
-  const retry = (label, body, question) =>
+  const retry = (label, body, question, details) =>
     actionButton(
       label,
       `/api/v1/pipelines/${data.id}/retry`,
       { stage: stage.name, ...body },
-      { question, onDone: refresh, subject: data.title },
+      { question, details, onDone: refresh, subject: data.title },
     );
   const when = { failure: "only after a failure", always: "also after a failure or a cancel" };
   const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
@@ -226,29 +273,66 @@ function details(data, stage, refresh) {
       stage.state !== "waiting" && stage.opened_by.length > 0 && h("p", null, stage.opened_by.join("; ")),
     ),
     detail("It opens when", stage.waits_for && conditions(stage.waits_for)),
-    detail("Failed jobs", failed.length > 0 && failed.map(([job, state]) => failedJob(data, stage, job, state))),
-    ENDED.includes(data.state) &&
-      h(
-        "div",
-        { class: "acts" },
+    detail(
+      "Failed jobs",
+      failed.length > 0 && failed.map(([job, state]) => failedJob(data, stage, job, state, refresh)),
+    ),
+    h(
+      "div",
+      { class: "acts" },
+      ENDED.includes(data.state) &&
         ["failed", "cancelled", "done"].includes(stage.state) &&
-          (data.state !== "done" || stage.failures > 0) &&
-          retry(`Retry from ${stage.name}`, {}, `Continue ${data.title} from ${stage.name}?`),
+        (data.state !== "done" || stage.failures > 0) &&
+        retry(
+          `Retry from ${stage.name}`,
+          {},
+          `Continue ${data.title} from ${stage.name}?`,
+          stageChange([stage], "continues", RETRIED),
+        ),
+      ENDED.includes(data.state) &&
         stage.state === "done" &&
-          retry(
-            `Run ${stage.name} anew`,
-            { again: true },
-            `Run ${stage.name} and the stages after it anew? Their results are deleted, and successful jobs are repeated. Steps of durable functions get new keys.`,
+        retry(
+          `Run ${stage.name} anew`,
+          { again: true },
+          `Run ${stage.name} and the stages after it anew?`,
+          stageChange(
+            fromStage(data, stage),
+            "runs anew",
+            "Their results are deleted, and successful jobs are repeated. Steps of durable functions get new keys.",
           ),
-      ),
+        ),
+      (["failed", "cancelled"].includes(stage.state) || (stage.state === "waiting" && !stage.opened_unix_ms)) &&
+        markDoneButton(data, stage, refresh),
+    ),
   ];
 }
 
-function failedJob(data, stage, job, state) {
+const markDoneButton = (data, stage, refresh) =>
+  actionButton(
+    "Mark as done",
+    `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/mark-done`,
+    {},
+    {
+      question: `Let stage ${stage.name} of ${data.title} count as done?`,
+      details: [
+        stageChange(
+          [stage],
+          "done",
+          "Its failed and remaining jobs do not run. The stages after it start without their results.",
+        ),
+        reasonField(),
+      ],
+      subject: data.title,
+      onDone: refresh,
+    },
+  );
+
+function failedJob(data, stage, job, state, refresh) {
   const failure = stage.errors.find((each) => each.job === job);
   return [
     h("p", null, link(pathTo(data, stage, { job }), job), " ", badge(state)),
     failure && h("pre", { tabindex: 0 }, `${failure.name} ${displayJson(failure.args)}\n${failure.cause}`),
+    h("div", { class: "acts" }, giveUpButton(job, failure?.name ?? job, argumentRows(failure?.args), refresh)),
   ];
 }
 

@@ -6,6 +6,7 @@ import {
   actionButton,
   askToConfirm,
   badge,
+  beforeAndAfter,
   change,
   emptyText,
   errorText,
@@ -129,7 +130,11 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
                         `${limitPath(limit.name)}/remove`,
                         {},
                         {
-                          question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`,
+                          question: `Remove the rule of ${limit.name}?`,
+                          details: beforeAndAfter(
+                            [[limit.name, limitText(limit.rule), "no rule"]],
+                            `What waits for it can then start, unless a pattern applies: ${plural(limit.waiting, "job")} at present.`,
+                          ),
                           subject: `limit ${limit.name}`,
                           onDone: refresh,
                         },
@@ -141,14 +146,15 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
             limits,
           )
         : emptyText("There are no limits."),
-      isAllowed("/api/v1/limits/set") ? form(queues, refresh) : null,
+      isAllowed("/api/v1/limits/set") ? form(queues, limits, refresh) : null,
     ),
   ];
 }
 
 export function resumeButton(label, name, options = {}) {
-  const question = `Resume queue ${name}? Its waiting jobs then start.`;
-  return actionButton(label, `/api/v1/queues/${name}/resume`, {}, { question, ...options });
+  const question = `Resume queue ${name}?`;
+  const details = beforeAndAfter([[`Queue ${name}`, "paused", "active"]], "Its waiting jobs then start.");
+  return actionButton(label, `/api/v1/queues/${name}/resume`, {}, { question, details, ...options });
 }
 
 export const pauseButton = (queue, refresh) =>
@@ -159,7 +165,7 @@ export const pauseButton = (queue, refresh) =>
 // The server would take a slash for the end of the name, even an encoded one.
 const limitPath = (name) => `/api/v1/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;
 
-function form(queues, refresh) {
+function form(queues, limits, refresh) {
   const save = async (event) => {
     event.preventDefault();
     const target = event.currentTarget;
@@ -171,7 +177,12 @@ function form(queues, refresh) {
       burst: Number(fields.burst),
       cost: fields.cost.trim(),
     };
-    if (!(await askToConfirm(`Set the limit ${fields.limit}? This replaces any rule that it has.`, "Save"))) return;
+    const before = limitText(limits.find((each) => each.name === fields.limit)?.rule);
+    const details = beforeAndAfter(
+      [[fields.limit, before, limitText(rule)]],
+      "Waiting jobs start as far as the new rule allows. Running ones go on.",
+    );
+    if (!(await askToConfirm(`Set the limit ${fields.limit}?`, "Save", details))) return;
     try {
       const limit = await change(`limit ${fields.limit}`, `${limitPath(fields.limit)}/set`, rule);
       notify(`${limit.name}: ${limit.text}`);

@@ -1,10 +1,11 @@
 // The runs of a schedule as a grid of days by stages, and the form that runs some of the days again.
 
 import { isAllowed, post, withoutEffect } from "./api.js";
-import { actionButton, askToConfirm, change, subjectOf, errorText, notify } from "./components.js";
+import { actionButton, askToConfirm, beforeAndAfter, change, subjectOf, errorText, notify } from "./components.js";
 import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
 import { formValues, h } from "./dom.js";
 import { formatShortDuration, plural } from "./format.js";
+import { reasonField } from "./questions.js";
 import { pageOf } from "./runs.js";
 
 const MARKS = { done: "✓", failed: "✕", running: "•", gate: "!", waiting: "", cancelled: "–" };
@@ -155,6 +156,11 @@ function progress(path, backfill, refresh) {
   const reloads = { onDone: refresh };
   const shown = { period: [backfill.after_unix_ms, backfill.until_unix_ms] };
   const question = "Cancel the backfill, including its runs that have not ended?";
+  const left = plural(backfill.total - backfill.started, "more run");
+  const details = beforeAndAfter(
+    [["Backfill", `${left} to start`, "cancelled"]],
+    "Runs that have ended stay as they are.",
+  );
   return h(
     "div",
     { class: "backfill acts" },
@@ -163,12 +169,20 @@ function progress(path, backfill, refresh) {
     backfill.paused
       ? actionButton("Resume the backfill", `${path}/resume`, shown, {
           question: "Start the remaining runs of the backfill?",
+          details: beforeAndAfter([["Backfill", "paused", "running"]], `It starts ${left}.`),
           ...reloads,
         })
       : actionButton("Pause the backfill", `${path}/pause`, {}, reloads),
-    actionButton("Cancel the backfill", `${path}/cancel`, shown, { question, ...reloads }),
+    actionButton("Cancel the backfill", `${path}/cancel`, shown, { question, details, ...reloads }),
   );
 }
+
+const dueList = (text) =>
+  h(
+    "ol",
+    { class: "due" },
+    text.split(", ").map((each) => h("li", null, each)),
+  );
 
 function backfillForm(path, revision, today, choose, refresh) {
   const subject = subjectOf(path, {});
@@ -186,10 +200,10 @@ function backfillForm(path, revision, today, choose, refresh) {
         await askToConfirm(
           `Start ${plural(dues.length, "run")}?`,
           "Start the backfill",
-          h(
-            "ol",
-            { class: "due" },
-            text.split(", ").map((each) => h("li", null, each)),
+          beforeAndAfter(
+            [[dueList(text), only === "all" ? "in any state" : only, "run now"]],
+            only === "all" && "What has been sent for one of them is sent a second time.",
+            period.again && "Steps of durable functions are repeated.",
           ),
         )
       ) {
@@ -199,6 +213,35 @@ function backfillForm(path, revision, today, choose, refresh) {
         choose("", "");
         await refresh();
       }
+    } catch (error) {
+      notify(errorText(error, subject), "bad");
+    }
+  };
+  const markDone = async ({ currentTarget: { form } }) => {
+    if (!form.reportValidity()) return;
+    const { first, last } = formValues(form);
+    try {
+      const holes = { first, last: last || null, failed: true, missing: true };
+      const { dues, text } = await post(`${path}/plan`, holes).catch(withoutEffect);
+      if (!dues.length) return notify("Nothing has failed or is missing in this period.", "bad");
+      const answers = await askToConfirm(
+        `Let ${plural(dues.length, "due time")} count as done?`,
+        "Mark as done",
+        beforeAndAfter(
+          [[dueList(text), "failed or missing", "done"]],
+          "Nothing runs for them. What waits for them goes on.",
+        ),
+        reasonField(),
+      );
+      if (!answers) return;
+      const marked = await change(subject, path.replace(/backfill$/, "mark-done"), {
+        first,
+        last: dues.at(-1),
+        ...answers,
+      });
+      notify(`Marked as done for ${subject}: ${marked.text}`);
+      choose("", "");
+      await refresh();
     } catch (error) {
       notify(errorText(error, subject), "bad");
     }
@@ -258,5 +301,6 @@ function backfillForm(path, revision, today, choose, refresh) {
       ),
     ),
     h("button", { class: period.first && "strong" }, "Backfill these days"),
+    isAllowed("/api/v1/pipelines") && h("button", { type: "button", onclick: markDone }, "Mark as done"),
   );
 }

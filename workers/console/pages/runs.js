@@ -1,7 +1,7 @@
 // The last runs of one schedule, with their outcomes.
 
 import { h } from "./dom.js";
-import { actionButton, badge, emptyText, link, section, table } from "./components.js";
+import { actionButton, badge, beforeAndAfter, emptyText, link, section, table } from "./components.js";
 import { formatShortDuration } from "./format.js";
 
 const RUNS_SHOWN = 7;
@@ -25,27 +25,25 @@ export function runList(schedule, runs, refresh) {
 const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
 
 function againButton(schedule, run, refresh) {
-  const anew = h("input", { type: "checkbox", name: "again" });
-  const offer = h(
-    "label",
-    { class: "choice" },
-    anew,
-    "Start anew, even if that repeats steps of durable functions under new keys",
-  );
-  const body = () => {
-    anew.checked = false; // an earlier question may have been declined
-    return {
-      due: run.due,
-      revision: schedule.revision,
-      // Read when the request is sent, which is after the question.
-      get again() {
-        return anew.checked;
-      },
-    };
-  };
+  const details = () => [
+    beforeAndAfter(
+      [[`Run of ${run.due_text}`, run.state, "starts now"]],
+      run.state === "done"
+        ? "It has succeeded already, so what it has sent is sent a second time."
+        : "A failed pipeline or durable function continues. Any other job runs from its start, with the present settings.",
+    ),
+    h(
+      "label",
+      { class: "choice" },
+      h("input", { type: "checkbox", name: "again" }),
+      "Start anew, even if that repeats steps of durable functions under new keys",
+    ),
+  ];
+  const body = { due: run.due, revision: schedule.revision };
+  const question = `Run ${run.due_text} again?`;
   return actionButton("Run again", `/api/v1/schedules/${schedule.name}/run`, body, {
-    question: `Run ${run.due_text} again?`,
-    details: offer,
+    question,
+    details,
     onDone: refresh,
   });
 }

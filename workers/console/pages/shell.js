@@ -1,4 +1,4 @@
-// What surrounds every page: the navigation and the settings.
+// What surrounds every page: the search, the navigation and the settings.
 
 import { getSession } from "./api.js";
 import { h, morph } from "./dom.js";
@@ -21,15 +21,31 @@ const GROUPS = {
 const ACCESS_KEYS = "activity,,jobs,schedules,queues,gates,pipelines,workers,errors,functions".split(",");
 const THEME_KEY = "coord-theme";
 
-/** The title of each page by its path. */
-export const TITLES = Object.assign({}, ...Object.values(GROUPS));
+/** The title of each page in the navigation, by its path. */
+export const PAGES = Object.assign({}, ...Object.values(GROUPS));
+export const TITLES = { ...PAGES, search: "Search" };
 
 const root = document.documentElement;
 const menuButton = document.getElementById("menu-button");
 const showMenu = (isShown) => menuButton.setAttribute("aria-expanded", isShown);
 
-/** Apply the chosen theme, and let the menu of a phone open. */
-export function startShell() {
+/** Apply the chosen theme, let the menu of a phone open, and let the search field `go` to its page. */
+export function startShell(go) {
+  const field = /** @type {HTMLInputElement} */ (document.querySelector("#search input"));
+  field.form.onsubmit = (event) => {
+    event.preventDefault();
+    go(`/search?${new URLSearchParams({ text: field.value })}`);
+    document.getElementById("main").focus({ preventScroll: true });
+  };
+  addEventListener("keydown", (event) => {
+    const isTyping = document.activeElement.matches("input, textarea, select");
+    const isWanted = event.ctrlKey || event.metaKey ? event.key === "k" : event.key === "/" && !isTyping;
+    if (!isWanted || document.querySelector("dialog[open], .log-in")) return;
+    event.preventDefault();
+    showMenu(true);
+    field.focus();
+    field.select();
+  });
   root.dataset.theme = localStorage.getItem(THEME_KEY) ?? "system";
   menuButton.prepend(icon("menu"));
   menuButton.onclick = () => showMenu(menuButton.getAttribute("aria-expanded") === "false");

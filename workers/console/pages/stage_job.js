@@ -2,7 +2,7 @@
 
 import { absoluteTime, badge, facts, jsonText, link } from "./components.js";
 import { h } from "./dom.js";
-import { logText } from "./log.js";
+import { logText, searchableLog } from "./log.js";
 import { detail } from "./time_axis.js";
 
 /** The row of a job; with `isSelected`, the job has its arguments, result and attempts. */
@@ -58,7 +58,7 @@ function details(job) {
       .toReversed()
       .map(({ number, cause, log }) => [
         detail(`Error of attempt ${number}`, cause && logText(cause)),
-        detail(`Log of attempt ${number}`, log && logText(log)),
+        detail(`Log of attempt ${number}`, log && searchableLog(log, `${job.id} attempt ${number}`)),
       ]),
     job.arguments &&
       h("p", null, link(`/jobs/${job.id}`, job.state === "held" ? "Open the job, with its live log" : "Open the job")),

@@ -3,9 +3,10 @@
 import { isAllowed } from "./api.js";
 import { argumentFields, defaultsLeft, withModels } from "./argument_fields.js";
 import { formValues, h } from "./dom.js";
-import { askToConfirm, change, errorText, facts, jsonText, notify } from "./components.js";
+import { askToConfirm, beforeAndAfter, change, errorText, notify } from "./components.js";
 import { draftPlace } from "./drafts.js";
 import { toJson } from "./json.js";
+import { argumentRows } from "./questions.js";
 import { mayHaveSecrets, parseObject } from "./schedule_draft.js";
 
 /** What `startForm` needs for a function, or for a copy of the job `like`. An empty queue is the declared one. */
@@ -36,10 +37,16 @@ export function startForm(title, { name, like, signature, place, draft: own, giv
     try {
       for (const { fault } of draft.typed.args.values()) if (fault) throw new Error(fault);
       const args = withModels(signature?.schema, parseObject(draft.fields.args.trim()));
-      const details = [
-        jsonText(args),
-        facts(["Queue", queue || signature?.queue], ...defaultsLeft(signature?.schema, args)),
-      ];
+      const details = beforeAndAfter(
+        [
+          ...argumentRows(args),
+          ...defaultsLeft(signature?.schema, args),
+          ["Queue", queue || signature?.queue || "as declared"],
+        ],
+        like
+          ? "It runs once, in addition to the job that it is a copy of."
+          : "It runs once, as soon as a worker is free.",
+      );
       if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", details))) return;
       pressed.busy = pressed.disabled = true;
       const { id, warnings } = await change(name, "/api/v1/jobs", {

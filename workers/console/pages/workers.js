@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, badge, emptyText, link, pageHeader, pill, table } from "./components.js";
+import { actionButton, badge, beforeAndAfter, emptyText, link, pageHeader, pill, table } from "./components.js";
 import { formatDuration, formatNumber, plural } from "./format.js";
 
 const JOBS_SHOWN = 5;
@@ -77,14 +77,25 @@ export function view(workers, _route, { refresh }) {
                         "Drain",
                         `/api/v1/workers/${worker.name}/drain`,
                         {},
-                        { question: `End ${worker.name} after its ${plural(worker.held, "job")}?`, onDone: refresh },
+                        {
+                          question: `End ${worker.name} after its ${plural(worker.held, "job")}?`,
+                          details: beforeAndAfter(
+                            [[worker.name, "working", "ends after its jobs"]],
+                            "It takes no more jobs. None is interrupted or repeated.",
+                          ),
+                          onDone: refresh,
+                        },
                       ),
                       actionButton(
                         "Stop",
                         `/api/v1/workers/${worker.name}/stop`,
                         {},
                         {
-                          question: `End ${worker.name} within its grace period? Unfinished jobs return to their queues.`,
+                          question: `End ${worker.name} within its grace period?`,
+                          details: beforeAndAfter(
+                            [[worker.name, `holds ${plural(worker.held, "job")}`, "stopped"]],
+                            "Unfinished jobs return to their queues, and another worker runs them again.",
+                          ),
                           onDone: refresh,
                         },
                       ),

@@ -1,0 +1,110 @@
+// What the questions about jobs say, wherever they are asked.
+
+import { labelOf, valueText } from "./argument_fields.js";
+import { actionButton, beforeAndAfter } from "./components.js";
+import { h } from "./dom.js";
+import { toJson } from "./json.js";
+
+/** For each action, the state afterwards and what follows from it. */
+const ACTIONS = {
+  retry: [
+    "ready",
+    "A job runs again, and repeats what it did before it failed. Finished steps of durable functions are not repeated.",
+  ],
+  wake: ["ready", "A job runs now, and not again when it would have been due."],
+  cancel: [
+    "cancelled",
+    "A waiting job never runs. A running one is asked to end, and may already have had its effect.",
+  ],
+  delete: ["deleted", "A job is gone for good, with its arguments, result and logs."],
+};
+const SKIPPED_UNDOS =
+  "A durable function that is deleted never runs its planned undos. To run them, cancel it while it waits, " +
+  "or use “coord job retry --undo ID” if it is dead.";
+
+/** For each decision about a suspended function: its label, what becomes of the call, and what follows. */
+const DECISIONS = {
+  same: ["Keep the record", "gets the recorded result", "The step does not run again, so what it did stays as it was."],
+  new: [
+    "Follow the code",
+    "runs as the code now says",
+    "A changed step runs again: if it has paid or sent something, it does so a second time. Nothing is undone.",
+  ],
+  again: ["Run the step again", "runs again", "The step may already have had its effect, which is then repeated."],
+  drop: ["Drop the signal", "waits for the next signal", "The signal that could not be used is lost."],
+};
+
+/** The arguments of a job as rows of a question. */
+export const argumentRows = (args) =>
+  Object.entries(args ?? {})
+    .filter(([name]) => !name.startsWith("@"))
+    .map(([name, value]) => [labelOf(name), valueText(value)]);
+
+/** The details of a question about jobs that are in a state; `rows` say more about a single one. */
+export function jobChange(action, subject, state, { rows = [], mayBeDurable = true } = {}) {
+  const [after, effect] = ACTIONS[action];
+  return beforeAndAfter(
+    [[subject, state, after], ...rows],
+    effect,
+    action === "delete" && mayBeDurable && SKIPPED_UNDOS,
+  );
+}
+
+export const decisionLabel = (choice) => DECISIONS[choice][0];
+
+/** The details of a decision about suspended jobs, of which one has this journal. */
+export function decisionChange(choice, subject, journal, remark = "") {
+  const [, after, effect] = DECISIONS[choice];
+  const now = journal?.rows.find((row) => row.name === "@suspended");
+  const recorded = journal?.rows.find((row) => now?.note.includes(`see ${row.name}, recorded at`));
+  const [old, fresh] = [recorded?.arguments, now?.arguments].map((each) => (typeof each === "object" && each) || {});
+  const rows = Object.keys({ ...old, ...fresh })
+    .filter((name) => now.arguments && toJson(old[name]) !== toJson(fresh[name]))
+    .map((name) => [
+      `${labelOf(name)} of ${recorded?.name ?? "the call"}`,
+      valueText(old[name]),
+      choice === "same" ? `${valueText(old[name])}, not ${valueText(fresh[name])}` : valueText(fresh[name]),
+    ]);
+  return [
+    beforeAndAfter([[subject, "suspended", `the call ${after}`], ...rows], effect),
+    rows.length > 0 && remark && h("p", { class: "quiet" }, remark),
+  ];
+}
+
+/** The field of a question for the reason of a decision. */
+export const reasonField = (required = true) =>
+  h(
+    "label",
+    { class: "reason" },
+    required ? "Reason" : "Reason (optional)",
+    h("input", { name: "reason", required, maxlength: 500, pattern: ".*\\S.*", autocomplete: "off" }),
+  );
+
+/** The button for an action that the console has offered. */
+export const offerButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>
+  actionButton(label, path, body, {
+    question,
+    details: changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
+    subject: subject || undefined,
+    onDone,
+  });
+
+/** The button that lets a pipeline do without a failed job. */
+export const giveUpButton = (id, name, rows, onDone) =>
+  actionButton(
+    "Give up",
+    `/api/v1/jobs/${id}/give-up`,
+    {},
+    {
+      question: `Let the pipeline do without ${name}?`,
+      details: [
+        beforeAndAfter(
+          [[name, "failed", "skipped"], ...rows],
+          "The job is deleted and never runs. If no other job of its stage has failed, the later stages run without it.",
+        ),
+        reasonField(),
+      ],
+      rights: "/api/v1/pipelines",
+      onDone,
+    },
+  );

@@ -1,0 +1,103 @@
+// Finds a text among pages, schedules, jobs, pipelines, queues, gates, functions and workers.
+
+import { getIfAllowed } from "./api.js";
+import { badge, emptyText, link, pageHeader, section } from "./components.js";
+import { h } from "./dom.js";
+import { PAGES } from "./shell.js";
+
+const SHOWN = 8; // of each kind
+
+export const title = () => "Search";
+
+/** Each kind has a title, the page with all its matches, and a function that finds [path, name, remark, state]. */
+function kindsFor(text) {
+  const words = text.toLowerCase().split(/\s+/);
+  const has = (...texts) => words.every((word) => texts.join(" ").toLowerCase().includes(word));
+  const read = (path, query = {}) => getIfAllowed(`/api/v1/${path}?${new URLSearchParams(query)}`);
+  const named = async (path, page) =>
+    (await read(path))?.filter(({ name, note }) => has(name, note)).map(({ name, note }) => [page(name), name, note]);
+  const pipelines = async (more) =>
+    (await read("pipelines", { text, ...more }))?.pipelines.map((it) => [
+      `/pipelines/${it.id}`,
+      it.title,
+      "",
+      it.state,
+    ]);
+  return [
+    {
+      title: "Pages",
+      find: async () => Object.entries(PAGES).flatMap(([path, name]) => (has(name) ? [[`/${path}`, name]] : [])),
+    },
+    {
+      title: "Schedules",
+      all: `/schedules?${new URLSearchParams({ search: text })}`,
+      find: async () =>
+        (await read("schedules", { search: text, limit: SHOWN }))?.schedules.map((it) => [
+          `/schedules/${it.name}`,
+          it.title || it.name,
+          it.title && it.name,
+        ]),
+    },
+    {
+      title: "Jobs",
+      all: `/jobs?${new URLSearchParams({ text })}`,
+      find: async () => {
+        const found = await read("jobs", { text, order: "newest", limit: SHOWN });
+        const rows = found?.jobs.map((it) => [
+          `/jobs/${it.id}`,
+          it.name,
+          it.args,
+          it.is_suspended ? "suspended" : it.state,
+        ]);
+        return rows && Object.assign(rows, { isPartial: Boolean(found.after) });
+      },
+    },
+    {
+      title: "Pipelines",
+      all: `/pipelines?${new URLSearchParams({ text })}`,
+      find: async () =>
+        (await Promise.all([{}, { ended: true, order: "newest" }].map(pipelines))).flat().filter(Boolean),
+    },
+    {
+      title: "Queues",
+      all: `/queues?${new URLSearchParams({ search: text })}`,
+      find: async () => (await read("queues", { search: text }))?.queues.map(({ name }) => [`/queues/${name}`, name]),
+    },
+    { title: "Gates", all: "/gates", find: () => named("gates", (name) => `/gates/${name}`) },
+    {
+      title: "Functions",
+      all: "/functions",
+      find: () => named("functions", (name) => `/functions/${encodeURIComponent(name)}`),
+    },
+    { title: "Workers", all: "/workers", find: () => named("workers", () => "/workers") },
+  ];
+}
+
+export async function load({ query }) {
+  const text = (query.get("text") ?? "").trim();
+  const search = async (kind) => ({ ...kind, rows: (await kind.find()) ?? [] }); // none that the role may not read
+  return { text, kinds: text ? await Promise.all(kindsFor(text).map(search)) : [], isSettled: true };
+}
+
+export function view({ text, kinds }) {
+  const found = kinds.filter(({ rows }) => rows.length || rows.isPartial);
+  const item = ([path, name, remark, state]) =>
+    h("li", null, link(path, name), " ", state && badge(state), " ", h("small", null, remark));
+  return [
+    pageHeader(text ? `Search for “${text}”` : "Search"),
+    found.map(({ title, all, rows }) =>
+      section(
+        title,
+        h(
+          "ul",
+          { class: "card found" },
+          rows.slice(0, SHOWN).map(item),
+          all &&
+            (rows.length >= SHOWN || rows.isPartial) &&
+            h("li", null, link(all, `Search all ${title.toLowerCase()} →`)),
+        ),
+      ),
+    ),
+    !found.length && emptyText(text ? "Nothing has this text." : "Type into the search field. The key / leads there."),
+  ];
+}
