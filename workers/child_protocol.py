@@ -22,7 +22,7 @@ from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
-LOG_BYTES_MAX = 16 * 1024
+LOG_BYTES_MAX = 16 * 1024  # by default
 TERM_GRACE_S = 2.0  # from TERM to KILL, for the programs that jobs have started
 TERM_CHECK_S = 0.05
 PROCESS_INDEX = "COORD_PROCESS_INDEX"  # in the environment of a child
@@ -41,11 +41,13 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
         concurrent: whether to run jobs concurrently (in threads and an event loop), or one by one.
         threads: how many jobs may run in threads.
         tell_rss: whether to report the memory use after each job.
+        log_bytes: how much of the output of an attempt is kept.
     """
 
     concurrent: bool
     threads: int = 1
     tell_rss: bool = False
+    log_bytes: int = LOG_BYTES_MAX
 
 
 class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -419,9 +421,9 @@ LogListener = Callable[[int, bytes, bool], None]
 """Receives a part of a log: the number of its first byte, the bytes, whether they are the last."""
 
 
-def log_bytes_max(jobs: int) -> int:
+def log_bytes_max(jobs: int, of_one_job: int = LOG_BYTES_MAX) -> int:
     """Return how much of the output of a call is kept; each of its jobs stores a copy."""
-    return max(_LOG_BYTES_MIN, min(LOG_BYTES_MAX, _CALL_LOGS_BYTES // jobs))
+    return max(_LOG_BYTES_MIN, min(of_one_job, _CALL_LOGS_BYTES // jobs))
 
 
 class ProgramPipe(Protocol):

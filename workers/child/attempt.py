@@ -37,6 +37,7 @@ from coord.workers.child.exception_text import (
 )
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child_protocol import (
+    LOG_BYTES_MAX,
     Cancel,
     Checkpoint,
     Failed,
@@ -683,6 +684,7 @@ def begin(
     *,
     tell_rss: bool = False,
     stopping: CancelFlag | None = None,
+    log_bytes: int = LOG_BYTES_MAX,
 ) -> Execution:
     """Return the attempt that the worker requested.
 
@@ -698,7 +700,7 @@ def begin(
         known = ", ".join(functions.names) or "none"
         why = f"no job function named {job.name!r}; there are: {known}"
         raise NotRunnable(why, is_misfit=True)
-    context, tail = JobContext(run, job, send, stopping), Tail()
+    context, tail = JobContext(run, job, send, stopping), Tail(log_bytes)
     context.no_retry_for, tail.fields = function.no_retry_for, context.get_log_fields
     return Execution(run, job, function, context, tail, tell_rss)
 

@@ -28,6 +28,7 @@ from coord.workers.child.attempt import (
     is_coroutine,
 )
 from coord.workers.child_protocol import (
+    LOG_BYTES_MAX,
     Cancel,
     Finished,
     Interrupt,
@@ -52,7 +53,7 @@ class SharedTail(Tail):
         """Return a log that has all output so far, and gets all further output."""
         with self._shortening:
             if run not in self._followed:
-                copy = Tail()
+                copy = Tail(max(self._bytes_max, LOG_BYTES_MAX))
                 copy._kept, copy._dropped = self._kept.copy(), self._dropped
                 self._followed = {**self._followed, run: copy}  # other threads iterate over it
             return self._followed[run]
@@ -128,14 +129,19 @@ class BatchExecution(Execution):
     """A call of a batch function. The outcomes of its jobs are sent ahead of its own."""
 
     def __init__(
-        self, whole: Execution, batch: BatchFunction, jobs: Sequence[Execution], send: Send
+        self,
+        whole: Execution,
+        batch: BatchFunction,
+        jobs: Sequence[Execution],
+        send: Send,
+        log_bytes: int,
     ) -> None:
         """Join the attempts of some jobs; `whole` is made of the run of the call."""
         context = _CallContext(whole.run, whole.job, send, whole.context.stopping)
         context.cancelled = _CallFlag([each.context.cancelled for each in jobs])
         context.no_retry_for = whole.context.no_retry_for
         context.log_fields["batch_size"] = len(jobs)
-        self._tail = SharedTail(log_bytes_max(len(jobs)))
+        self._tail = SharedTail(log_bytes_max(len(jobs), log_bytes))
         self._tail.fields = context.get_log_fields
         super().__init__(whole.run, whole.job, whole.function, context, self._tail, whole.tell_rss)
         for each in jobs:
@@ -317,7 +323,13 @@ async def _awaited(
 
 
 def begin_any(
-    functions: Functions, run: RunJob, send: Send, *, tell_rss: bool, stopping: CancelFlag
+    functions: Functions,
+    run: RunJob,
+    send: Send,
+    *,
+    tell_rss: bool,
+    stopping: CancelFlag,
+    log_bytes: int = LOG_BYTES_MAX,
 ) -> Execution:
     """Return the attempt or the call that the worker requested.
 
@@ -325,11 +337,11 @@ def begin_any(
         NotRunnable: see `begin`; or this child and the worker disagree whether the function takes
             batches, as while children are replaced by those of another release.
     """
-    attempt = begin(functions, run, send, tell_rss=tell_rss, stopping=stopping)
+    attempt = begin(functions, run, send, tell_rss=tell_rss, stopping=stopping, log_bytes=log_bytes)
     batch = batch_of(attempt.function)
     if (batch is None) is bool(run.members):
         raise NotRunnable("its function has changed", is_outdated=True)
     if batch is None:
         return attempt
     jobs = [begin(functions, each, send, stopping=stopping) for each in run.members]
-    return BatchExecution(attempt, batch, jobs, send)
+    return BatchExecution(attempt, batch, jobs, send, log_bytes)

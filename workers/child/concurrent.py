@@ -80,6 +80,7 @@ class ConcurrentRunner:
         self._restore = restore
         self._last = 0
         self._reports_rss = wanted.tell_rss
+        self._log_bytes = wanted.log_bytes
         self._threads = ThreadPoolExecutor(wanted.threads, thread_name_prefix="job")
         self._running: dict[int, tuple[Execution, asyncio.Task[None]]] = {}
         self._telling: set[asyncio.Task[None]] = set()
@@ -157,6 +158,7 @@ class ConcurrentRunner:
                 run,
                 self._channel.send,
                 tell_rss=self._reports_rss,
+                log_bytes=self._log_bytes,
                 stopping=self._stopping,
             )
         except NotRunnable as error:

@@ -92,7 +92,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         by: the user who sent the signal, or gave the result.
         note: what people should know about it.
         is_fatal: whether its error has ended or suspended the job; a retry then forgets it.
-        arguments: a summary of the arguments of a step, for people; b"" if there is none.
+        arguments: a summary of the arguments of a step, or of the call that has caused a
+            suspension, for people; b"" if there is none.
         winner: the keyword that has won `flow.first`; while that waits, of its earliest time.
         function: the qualified name of a step's function; "" for other calls, and with a key.
         occurrence: its number among identical calls of its task; 0 if version 0.3.0 wrote it.

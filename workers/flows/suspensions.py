@@ -50,7 +50,7 @@ def indexing(keys: FlowKeys, stored: bytes) -> TxnOp:
     """Return the change of the index for a stored suspension, or for b"" if it is deleted."""
     if not stored or (record := decode_record(stored)) is None:
         return ops.delete(keys.suspended)
-    return ops.put(keys.suspended, encode_record(replace(record, error="", note="")))
+    return ops.put(keys.suspended, encode_record(replace(record, error="", note="", arguments=b"")))
 
 
 def check_retry(job: JobId, stored: bytes) -> None:

@@ -24,6 +24,7 @@ PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4
 _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
 HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
+HISTORY_LOG_CHARS_MAX = 256 * 1024  # of all those; ten logs of the default size fit
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
 RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its ending
 # Invalid in msgpack, so that a reader which does not know pages fails instead of finding None.
@@ -287,7 +288,13 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
     def with_run(self, run: Attempt) -> "Job":
         """Return the job with one more entry in its history, and no more attempts counted."""
-        return msgspec.structs.replace(self, history=(*self.history, run)[-HISTORY_MAX:])
+        history = [*self.history, run][-HISTORY_MAX:]
+        log_chars = sum(len(each.log) for each in history)
+        for at, older in enumerate(history[:-1]):
+            if log_chars > HISTORY_LOG_CHARS_MAX:  # whole logs go, as an encoded one has no end
+                history[at] = msgspec.structs.replace(older, log="")
+                log_chars -= len(older.log)
+        return msgspec.structs.replace(self, history=tuple(history))
 
     def overdue_unix_ms(self, start_unix_ms: int) -> int:
         """Return when its total limit ends, for a run that starts at this time; 0 for never."""

@@ -913,7 +913,7 @@ class ChildPool:
 
     def _begin(self, concurrent: bool) -> Configure:
         tell_rss = bool(self._settings.child_memory_bytes_max)
-        return Configure(concurrent, self._settings.slots, tell_rss)
+        return Configure(concurrent, self._settings.slots, tell_rss, self._settings.job_log_bytes)
 
     def _spawn_child(self, concurrent: bool, delay_s: float = 0.0) -> None:
         if self._stopping:

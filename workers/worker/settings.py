@@ -12,6 +12,7 @@ from attrs import field, frozen
 from attrs.validators import and_, ge, le, matches_re
 
 from coord.aliases import ALIAS, Duration, aliased, seconds
+from coord.workers.child_protocol import LOG_BYTES_MAX
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern, is_pattern, is_served
@@ -68,6 +69,7 @@ def _share(folder: Path) -> float | None:
 APP_PATTERN = r"[\w.]+(:\w+)?"
 SLOTS_MAX = 100_000
 PROCESSES_MAX = 1024
+JOB_LOG_BYTES_MAX = 256 * 1024  # an ending has two such logs, and is one value
 GRACE_S = 5.0  # service managers and container engines kill after 10 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 1000
@@ -106,6 +108,7 @@ class PoolSettings(_PoolSettingsAliases):
             1,024. With 0, all have; of more than 1,024 slots, one for each processor.
         child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
             killed, and the attempt fails; 0 for never.
+        job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -119,6 +122,9 @@ class PoolSettings(_PoolSettingsAliases):
     preload: bool = False
     processes: int = field(default=0, validator=and_(ge(0), le(PROCESSES_MAX)))
     child_memory_bytes_kill: int = field(default=0, validator=ge(0))
+    job_log_bytes: int = field(
+        default=LOG_BYTES_MAX, validator=and_(ge(1024), le(JOB_LOG_BYTES_MAX))
+    )
 
     @property
     def process_count(self) -> int:

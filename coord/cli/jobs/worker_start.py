@@ -218,6 +218,13 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Replace a child process after this many jobs.",
 )
 @click.option(
+    "--job-log-size",
+    type=_Size(),
+    default="16K",
+    show_default=True,
+    help="How much of the end of each attempt's output is kept, from 1K to 256K.",
+)
+@click.option(
     "--child-memory-max",
     type=_Size(),
     default="0",
@@ -409,6 +416,7 @@ def _settings(
         include=_listed(include),
         logs_json=options["log_format"] == "json",
         child_memory_bytes_kill=options["child_memory_kill"],
+        job_log_bytes=options["job_log_size"],
         preload=options["preload"],
         processes=options["processes"] or 0,
     )

@@ -41,6 +41,7 @@ class Served:
         self.address = address
         self._access = access
         self.endpoints = endpoints
+        self.space = space
         self._places = KeyLayout(space.encode())
 
     def do(self, work: Callable[[JobStore], Awaitable[Any]]) -> Any:

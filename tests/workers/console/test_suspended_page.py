@@ -22,6 +22,7 @@ def test_the_overview_leads_to_the_causes_and_one_is_decided(served: Served, pag
     assert not page.shows("button", "Keep the record")
     page.click(".need button", "Follow the code")
     page.wait_for("dialog", "in all queues")
+    page.wait_for("dialog", "it does so a second time")
     page.click("dialog button", "Follow the code")
     page.wait_for("#message", "Follow the code: 2 jobs of order continue")
     counts = served.do(lambda jobs: jobs.counts("default"))

@@ -10,7 +10,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.child.attempt import SPAWNED_MAX
 from coord.workers.jobs.checks import JOB_LIMITS_MAX
-from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs.job import Attempt, Backoff, Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
@@ -129,6 +129,20 @@ async def test_what_a_job_prints_and_logs_is_kept_with_its_ending(
     assert chatter.log.endswith("line 009999\n")
     assert len(chatter.log) < 20_000
     assert quiet.log == ""
+
+
+@in_loop
+async def test_the_kept_size_of_a_log_is_a_setting(app: str, store: JobStore) -> None:
+    async with working(store.client, app, crew={"job_log_bytes": 256 * 1024}):
+        chatter = await ended(store, Job("chatter", {"lines": 20_000}))
+    assert len(chatter.log.splitlines()) == 20_000
+
+
+def test_large_logs_of_earlier_attempts_make_room_for_the_last() -> None:
+    job = Job("f")
+    for number, size in enumerate((200_000, 16_000, 200_000, 16_000), 1):
+        job = job.with_attempt(Attempt(number, "ValueError", log="x" * size))
+    assert [len(each.log) for each in job.history] == [0, 16_000, 200_000, 16_000]
 
 
 @in_loop

@@ -21,7 +21,7 @@ from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Cancelled, Suspended
-from coord.workers.flows.identity import Hasher, Parts
+from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import Answer, Change, Sleep
 from coord.workers.flows.reachable import import_ahead
@@ -299,6 +299,9 @@ class Run:
             self.stop(NoRetry(f"{problem}. Fix the code and retry, or forget the record: {redo}"))
         ways = ", or ".join(f"`coord job resolve {job} {c}` {_ADVICE[c]}" for c in found.choices)
         note = f"{problem}. {found.fix or 'Deploy code that fits the journal'}"
+        # Only what the record of a step would show too, so no variables that it reads.
+        is_shown = self.journal.records[found.record].arguments
+        given = found.call.arguments if found.call and is_shown else {}
         self.suspend_for_fix(
             found.line,
             f"{note}. Or use {ways}",
@@ -306,6 +309,7 @@ class Run:
             found.resolution,
             found.choices,
             _RESULT_LABEL.sub("@result", found.problem),
+            {name: value for name, value in given.items() if not name.startswith(READ)},
         )
         raise Suspended
 
@@ -566,6 +570,7 @@ class Run:
         resolution: str | None = None,
         choices: tuple[str, ...] = (),
         cause: str = "",
+        arguments: Mapping[str, object] | None = None,
     ) -> None:
         """Decide that the run ends, and that the job keeps its work until it can continue.
 
@@ -576,6 +581,7 @@ class Run:
             resolution: the name of the record with which a person can decide.
             choices: the possible decisions.
             cause: the part of the note that other jobs share; by default, its first sentence.
+            arguments: those of a call that differ from its record, for the person who decides.
         """
         if self.halt is not None:
             return
@@ -591,6 +597,7 @@ class Run:
             value=encode_value(resolution), due_unix_ms=now_unix_ms + after_ms,
             error=self.values.seal_text(trace), note=note, hint=" ".join(choices).encode(),
             function=self.link.job.name, cause=cause or note.partition(". ")[0],
+            arguments=self.values.summarize(arguments or {}),
         )  # fmt: skip
         self.journal.keep(SUSPENDED, record)
         self.log.error("suspended: %s", f"{note}\n{trace}".strip())

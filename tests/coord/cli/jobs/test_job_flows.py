@@ -200,6 +200,8 @@ def test_a_suspended_job_is_shown_and_resolved(coord_command: Any) -> None:
         said = coord_command("doctor").stdout
         assert f"order is suspended; see coord job show {handle.id}" in said
         assert said.count("suspended") == 1
+        calls = {each.name: each.arguments for each in app.flows.history(handle.id)}
+        assert (calls["abs#1"], calls["@suspended"]) == ({"1": -1}, {"1": -2})
         assert "ready" in coord_command("job", "retry", handle.id).stdout
         assert coord_command("job", "resolve", handle.id, "same").exit_code == 0
         assert handle.result() == 1

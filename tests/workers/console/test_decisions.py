@@ -1,0 +1,204 @@
+"""Acknowledging, opening for one batch, repairs, logs and the search, in a real browser."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.client import ops
+from coord.workers.flows.records import Kind, Record, Status, encode_record
+from coord.workers.flows.steps import encode_value
+from coord.workers.flows.suspensions import indexing
+from coord.workers.gates.conditions import Signal
+from coord.workers.gates.gate import Gate
+from coord.workers.gates.store import GateStore
+from coord.workers.jobs.durable import RECORDS, FlowKeys
+from coord.workers.jobs.intervals import Cause, Interval
+from coord.workers.jobs.job import Attempt, Job, JobId
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Cron, Schedule, ScheduleState, encode
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.timetable.times import previous_due
+from tests.workers.console.served import IN_BROWSER, bury
+from tests.workers.console.shop import running_worker
+from tests.workers.console.test_flows import suspend
+
+pytestmark = [*IN_BROWSER, pytest.mark.long]
+YEARLY = Cron("0 9 1 1 *")
+
+
+def look(page, name):
+    page.picture(Path(f"/tmp/h_shots/{name}.png"))
+
+
+async def miss(jobs, name):
+    """Store a push that has missed its last due time."""
+    store, now = ScheduleStore(jobs.client, jobs.places), jobs.site.timer.now_unix_ms()
+    await store.set(Schedule(name, Job("send", {"text": "Half price"}), YEARLY, "mail"))
+    missed = Interval(previous_due(YEARLY, now), Cause.DUE)
+    await jobs.client.put(store.places.state(name), encode(ScheduleState(now, missed=1)))
+    await jobs.client.put(store.places.missed_due(name), encode(missed))
+    return missed.due_unix_ms
+
+
+def test_missed_pushes_are_acknowledged_together_and_one_is_made_up(served, page):
+    for name in ("morning", "noon"):
+        served.do(lambda jobs: miss(jobs, name))  # noqa: B023 - used at once
+    page.open(served.address)
+    page.click("summary", "2 schedules")
+    look(page, "needs")
+    page.click("button", "Acknowledge all 2")
+    page.type("dialog [name=reason]", "the sale is over")
+    look(page, "ack")
+    page.click("dialog button", "Acknowledge all 2")
+    page.click("summary", "2 acknowledged")
+    page.click(".known summary", "2 schedules")
+    page.wait_for(".known .need", "the sale is over")
+    look(page, "known")
+    page.confirm(".known .need button", "Take back")
+    page.click("section > .needs button", "Run it late")
+    page.wait_for("dialog tr", "Half price")
+    look(page, "late")
+    page.click("dialog button", "Run it late")
+    page.until("!document.querySelector('section > .needs')?.innerText.includes('did not take')")
+    assert served.do(lambda jobs: jobs.counts("mail"))[State.READY] == 1
+    assert page.complaints() == []
+
+
+def test_open_by_hand_releases_one_batch_unless_one_chooses_otherwise(served, page):
+    def gates(work):
+        return served.do(lambda jobs: work(GateStore(jobs.client, jobs.places)))
+
+    gates(lambda store: store.set(Gate("truck", Signal("go"), "mail", "empty")))
+    served.do(lambda jobs: jobs.enqueue("mail", Job("send")))
+    page.open(f"{served.address}/gates/truck")
+    page.click("button", "Open by hand")
+    page.wait_for("dialog", "wait for its conditions again")
+    look(page, "gate")
+    page.click("dialog button", "Open by hand")
+    page.wait_for("button", "Shut")
+    state = gates(lambda store: store.explain("truck")).state
+    assert (state.is_open, state.is_open_to_all) == (True, False)
+    page.click("button", "Shut")
+    page.click("button", "Open by hand")
+    page.click("dialog label", "Release only this batch")
+    page.wait_for("dialog", "pass without its conditions")
+    page.click("dialog button", "Open by hand")
+    page.wait_for("button", "Shut")
+    page.open(served.address)
+    page.wait_for(".need", "lets every job pass")
+
+
+def test_the_question_about_suspended_jobs_shows_both_amounts(served, page):
+    async def changed(jobs):
+        job_id = await suspend(jobs, "pay has other arguments than the recorded pay, in `cents`")
+        keys, pack = FlowKeys(jobs.places, JobId.parse(job_id)), msgspec.msgpack.encode
+        paid = Record(Kind.STEP, Status.DONE, 1, arguments=pack({"to": "ann", "cents": 1000}))
+        doubt = Record(
+            Kind.SUSPENSION, Status.WAITING, 2, value=encode_value("@resolved.1"),
+            note="see pay#1, recorded at shop.py:7", hint=b"same new", function="order",
+            cause="pay has other arguments", arguments=pack({"to": "ann", "cents": 1190}),
+        )  # fmt: skip
+        stored = encode_record(doubt)
+        step = ops.put(keys.prefix + f"{RECORDS}pay#1".encode(), encode_record(paid))
+        writes = [step, ops.put(keys.suspension, stored), indexing(keys, stored)]
+        await jobs.client.txn(success=writes)
+        return job_id
+
+    job = served.do(changed)
+    page.open(f"{served.address}/jobs")
+    page.wait_for("td .badge", "suspended")
+    for path in ("errors", f"jobs/{job}"):
+        page.open(f"{served.address}/{path}")
+        page.click("button", "Follow the code")
+        page.wait_for("dialog tr", "Cents of pay#1\t1000\t1190")
+        assert not page.shows("dialog", "ann")
+        look(page, "suspended-" + path[:3])
+    page.wait_for("h1 .badge", "suspended")
+
+
+def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page):
+    async def start(jobs):
+        charge = JobTemplate("charge", {"order": 7, "cents": 1}, queue="payments", attempts_max=1)
+        send = JobTemplate("send", {"to": "ann"}, queue="mail")
+        stages = (
+            Stage("pay", (charge,)),
+            Stage("tell", (send,), after=("pay",), gate=Signal("go")),
+        )
+        return await PipelineStore(jobs.client, jobs.places).start(Pipeline("orders", stages))
+
+    def decide(label, name):
+        page.click("button", label)
+        page.click("dialog button", label)  # not without a reason
+        page.type("dialog [name=reason]", "settled by phone")
+        look(page, name)
+        page.click("dialog button", label)
+        page.wait_for("#message", "done for")
+
+    pipeline = served.do(start)
+    with running_worker(served.endpoints, served.space):
+        page.open(f"{served.address}/pipelines/{pipeline}")
+        page.wait_for("h1 .badge", "failed")
+        look(page, "pipeline")
+        decide("Give up", "giveup")
+        page.wait_for("h3", "tell")
+        decide("Mark as done", "markstage")
+        page.wait_for("h1 .badge", "done")
+    due = datetime.fromtimestamp(served.do(lambda jobs: miss(jobs, "morning")) / 1000, UTC)
+    page.open(f"{served.address}/schedules/morning")
+    page.choose("[name=first]", f"{due:%Y-%m-%d}")
+    decide("Mark as done", "markday")
+    (run,) = served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).runs("morning"))
+    assert (run.state, "settled by phone" in run.error) == ("done", True)
+
+
+def test_a_log_is_searched_and_downloaded_and_keeps_selected_text(served, page):
+    log = "".join(f"\x1b[32mline\x1b[0m {n} (a.b)\n" for n in range(5_000))
+    job = Job("send", history=(Attempt(1, "ValueError", log=log),))
+    page.open(f"{served.address}/jobs/{served.do(lambda jobs: jobs.enqueue('mail', job))}")
+    page.click("summary", "Log")
+    page.type(".log input", "LINE 499")
+    page.wait_for(".log small", "11 of 5,000 lines")
+    look(page, "log")
+    page.type(".log input", "7 (a.")
+    page.wait_for(".log small", "500 of")
+    page.run("URL.createObjectURL = (blob) => (window.saved = blob) && '#'")
+    page.run("HTMLAnchorElement.prototype.click = function () { window.savedAs = this.download }")
+    page.click("button", "Download")
+    assert page.run("return saved.text()") == "".join(f"line {n} (a.b)\n" for n in range(5_000))
+    assert page.run("return savedAs").endswith("-attempt-1.log")
+    script = """
+        const url = document.querySelector("script").src.replace("main.js", "dom.js");
+        return import(url).then(({ h, morph }) => {
+            const box = document.body.appendChild(h("div", null, module.logText("one two")));
+            const grow = () => morph(box, h("div", null, module.logText("…two three")));
+            getSelection().selectAllChildren(box.querySelector("pre"));
+            grow();
+            const kept = String(getSelection());
+            getSelection().removeAllRanges();
+            grow();
+            return [kept, box.textContent];
+        });"""
+    assert page.run_with_module("log.js", script) == ["one two", "…two three"]
+
+
+def test_a_key_leads_to_the_search_of_everything(served, page):
+    async def fill(jobs):
+        await miss(jobs, "morning")
+        await jobs.enqueue("prices", Job("send", {"text": "a new price"}))
+        await bury(jobs, "down", "prices")
+        await GateStore(jobs.client, jobs.places).set(Gate("price-check", Signal("go")))
+
+    served.do(fill)
+    page.open(f"{served.address}/queues")
+    page.wait_for("h1", "Queues")
+    page.press("/")
+    page.press("price\n")
+    page.wait_for("h1", "Search for “price”")
+    look(page, "search")
+    links = page.run("return [...document.querySelectorAll('.found a')].map((a) => a.innerText)")
+    assert links == ["morning", "send", "prices", "price-check"]
+    assert page.complaints() == []
