@@ -40,7 +40,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
 
 def _lost(lost: LostDue) -> Finding:
     name, due = lost.listed.schedule.name, due_text(lost.due)
-    why = "no worker has started it in time" if lost.how == "missed" else "it expired while waiting"
+    why = "it was not started in time" if lost.how == "missed" else "it expired while waiting"
     text = f"the run of {due} did not take place: {why}"
     text += f"; see coord schedule {'intervals' if lost.how == 'missed' else 'runs'} {name}"
     return warning(f"schedule {name}", text).named(lost.how, lost.due_unix_ms, lost.number)

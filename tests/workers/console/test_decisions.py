@@ -125,7 +125,7 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
         charge = JobTemplate("charge", {"order": 7, "cents": 1}, queue="payments", attempts_max=1)
         send = JobTemplate("send", {"to": "ann"}, queue="mail")
         stages = (
-            Stage("pay", (charge,)),
+            Stage("pay", (send, charge)),
             Stage("tell", (send,), after=("pay",), gate=Signal("go")),
         )
         return await PipelineStore(jobs.client, jobs.places).start(Pipeline("orders", stages))

@@ -101,6 +101,7 @@ export const giveUpButton = (id, name, rows, onDone) =>
         beforeAndAfter(
           [[name, "failed", "skipped"], ...rows],
           "The job is deleted and never runs. If no other job of its stage has failed, the later stages run without it.",
+          "If its stage then has no result at all, that stage and those after it are skipped.",
         ),
         reasonField(),
       ],
