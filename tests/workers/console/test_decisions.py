@@ -37,7 +37,9 @@ def look(page, name):
 async def miss(jobs, name):
     """Store a push that has missed its last due time."""
     store, now = ScheduleStore(jobs.client, jobs.places), jobs.site.timer.now_unix_ms()
-    await store.set(Schedule(name, Job("send", {"text": "Half price"}), YEARLY, "mail"))
+    await store.set(
+        Schedule(name, Job("send", {"to": "all", "subject": "Half price"}), YEARLY, "mail")
+    )
     missed = Interval(previous_due(YEARLY, now), Cause.DUE)
     await jobs.client.put(store.places.state(name), encode(ScheduleState(now, missed=1)))
     await jobs.client.put(store.places.missed_due(name), encode(missed))
