@@ -5,7 +5,8 @@ results may therefore be followed by others. One call reads at one revision, so 
 its state meanwhile is found exactly once.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable, Set
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence, Set
+from itertools import product
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
@@ -60,6 +61,21 @@ async def search(
         with UntilCompacted():
             revision = (await site.client.txn()).revision
             return await _search_at(site, revision, queues, states, wanted, limit, begin)
+
+
+async def find_all(
+    site: Site, queues: Sequence[str], states: Set[State], wanted: Callable[[JobStatus], bool]
+) -> list[JobStatus]:
+    """Return all matching jobs at one revision, however many have to be read."""
+    while True:
+        with UntilCompacted():
+            revision = (await site.client.txn()).revision
+            return [
+                found
+                for queue, place in product(queues, (each for each in PLACES if each & states))
+                async for found, _ in _scan_place(site, queue, place, "", b"", revision)
+                if found.state in states and wanted(found)
+            ]
 
 
 async def _search_at(

@@ -5,11 +5,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.errors import Misuse, Refused
 from coord.process.lazy_log import LazyLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.action_plans import (
     Planner,
 )
@@ -29,29 +29,33 @@ from coord.workers.steward.chore import Tenure
 log = LazyLog("schedules")
 
 
-async def settle(desk: EditContext, planner: Planner, action: str, since: int | None) -> None:
-    """Close the record of an action that was given up.
+async def settle(desk: EditContext, planner: Planner, action: str, since: int | None) -> bool:
+    """Close the record of an action that was given up; return whether it is rolled back.
 
     Args:
         desk, planner: the space.
         action: its id.
         since: the revision after which its edits are rolled back; None if they stay.
     """
-    at, is_rolled_back = desk.places, False
+    at, cause = desk.places, "it was not meant to take place as a whole"
     if since is not None:
         work = ActionWork(desk, EditAuthor("undo", why=f"action {action} has failed"), None)
         decide = partial(planner.roll_back, action=action, since_revision=since)
-        with if_permitted():
+        try:
             names = [*await read_names(desk.client, at, action)]
             await work.each(names, lambda name: work.carry_out(desk, name, decide))
-            is_rolled_back = True
+            cause = ""
+        except (Misuse, Refused) as error:  # such as for a role that may not edit schedules
+            cause = str(error)
     steps: list[TxnOp] = [ops.delete(at.action_mark(action))]
     if record := await find_action(desk.client, at, action):
-        ended = replace(record, state="rolled back" if is_rolled_back else "interrupted")
+        ended = replace(record, state="interrupted" if cause else "rolled back")
         steps.append(await storing(site_of(desk), ended))
-    await desk.client.txn([ops.exists(at.action_mark(action))], steps)
-    if not is_rolled_back:
-        log.error("an action on many schedules was interrupted; repeat or undo it", id=action)
+    # Its process may be rolling it back at the same time, and then has the last word.
+    unsettled = [ops.exists(at.action_mark(action))] if cause else []
+    if (await desk.client.txn(unsettled, steps)).succeeded and cause:
+        log.error("an action on many schedules is done only in part", id=action, cause=cause)
+    return not cause
 
 
 class AbandonedActionChore:

@@ -5,7 +5,8 @@ place as a whole is checked first, and rolled back if it fails all the same: by 
 the steward if that has died.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import get_args
 
@@ -213,9 +214,10 @@ class Actions:
                 if isinstance(error, MaybeDone):
                     work.changed.add(name)
 
-        await work.each(names, step)
-        if work.opened and work.started:
-            await work.opened.put_names({name: work.started.get(name, "") for name in names})
+        with _maybe_done(work):
+            await work.each(names, step)
+            if work.opened and work.started:
+                await work.opened.put_names({name: work.started.get(name, "") for name in names})
         return await self._end(
             work, names, {it: failed[it] for it in names if it in failed}, stop=stop
         )
@@ -226,11 +228,9 @@ class Actions:
         """Close the record, log the action, and see to the runs of what it has stopped."""
         signed, plans = self.signed, work.plans
         changed = [name for name in names if name in work.changed]
-        try:
-            if work.opened:
+        if work.opened:
+            with _maybe_done(work):
                 await work.opened.end(changed)
-        except NotDone as error:  # which would say that the action had no effect
-            raise MaybeDone(f"{error}; see `coord schedule actions`") from error
         action = work.desk.action if changed else ""
         if changed:
             await self.activity.record_many(
@@ -259,12 +259,14 @@ class Actions:
         return ActionResult(action, done, left, failed, tuple(warnings))
 
     async def _roll_back(self, opened: OpenAction, cause: Exception) -> None:
+        partly = f"{cause}; some schedules were changed"
         try:
             await opened.give_up()
-            await settle(self.desk, self.planner, opened.record.id, opened.revision)
+            is_done = await settle(self.desk, self.planner, opened.record.id, opened.revision)
         except CoordError as error:
-            text = f"{cause}; some schedules were changed, and the steward will set them back"
-            raise MaybeDone(text) from error
+            raise MaybeDone(f"{partly}, and the steward will set them back") from error
+        if not is_done:
+            raise MaybeDone(f"{partly}; undo the action {opened.record.id}") from cause
 
     async def _undoable(self, action: str) -> tuple[ScheduleAction, dict[str, str]]:
         client, at = self.desk.client, self.desk.places
@@ -296,6 +298,17 @@ class Actions:
     async def _note_undone(self, record: ScheduleAction, by_action: str) -> None:
         put = await storing(self._site, replace(record, undone_by=by_action))
         await self.desk.client.txn(success=[put])
+
+
+@contextmanager
+def _maybe_done(work: ActionWork) -> Iterator[None]:
+    """Keep an error from saying that an action had no effect, once it has had one."""
+    try:
+        yield
+    except NotDone as error:
+        if work.changed:
+            raise MaybeDone(f"{error}; `coord schedule actions` shows how far it got") from error
+        raise
 
 
 async def _stopping(plan: Planned) -> Planned:

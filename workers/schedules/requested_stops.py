@@ -87,10 +87,12 @@ async def answer_stops(term: Tenure, site: Site, written: Sequence[KeyValue]) ->
     while waiting:
         turn = {each[0]: each for each in waiting}  # one for each schedule
         waiting = [each for each in waiting if turn[each[0]] is not each]
-        found = await find_started(site, {name: each.number for name, _, each in turn.values()})
+        stopped = dict.fromkeys(turn, StoppedRuns())
+        async for found in find_started(site, {name: it.number for name, _, it in turn.values()}):
+            for name, started in found.items():
+                stopped[name] += await cancel_started(site, started, turn[name][2].reason)
         for name, kv, request in turn.values():
-            stopped = await cancel_started(site, found.get(name, ()), request.reason)
-            answer = msgspec.json.encode(msgspec.structs.replace(request, answer=stopped))
+            answer = msgspec.json.encode(msgspec.structs.replace(request, answer=stopped[name]))
             put = ops.put(kv.key, answer, lease=kv.lease)
             await term.client.txn([term.guard(), ops.exists(kv.key)], [put])
 

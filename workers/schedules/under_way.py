@@ -6,6 +6,7 @@ from contextlib import suppress
 from coord.errors import CoordError, MaybeDone
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NoBackfill, UnknownSchedule
+from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.edits import EditAuthor, EditContext
@@ -18,6 +19,7 @@ from coord.workers.schedules.unended import (
     Wanted,
     cancel_started,
     find_started,
+    some_started,
     unended_runs,
 )
 
@@ -34,14 +36,23 @@ async def stop_runs(desk: EditContext, wanted: Wanted, by: str) -> dict[str, Sto
             with suppress(NoBackfill, UnknownSchedule):
                 await set_backfill_paused(desk, name, paused=True)
 
-    async def stop(name: str) -> StoppedRuns:
+    async def stop(part: tuple[str, list[str]]) -> None:
+        name, started = part
         with if_permitted():
-            return await cancel_started(site, found[name], reason)
-        return await request_stop(site, name, wanted[name], reason)
+            done = await cancel_started(site, started, reason)
+            stopped[name] = stopped.get(name, StoppedRuns()) + done
+            return
+        if name not in requested:  # the steward stops both parts
+            requested.add(name)
+            stopped[name] = await request_stop(site, name, wanted[name], reason)
 
-    await with_each([*wanted], pause_backfill)
-    found = await find_started(site, wanted) if wanted else {}
-    return dict(zip(found, await with_each([*found], stop), strict=True))
+    stopped: dict[str, StoppedRuns] = {}
+    requested: set[str] = set()
+    if wanted:
+        await with_each([*wanted], pause_backfill)
+        async for found in find_started(site, wanted):
+            await with_each([*found.items()], stop)
+    return stopped
 
 
 async def after_stopping(
@@ -56,7 +67,10 @@ async def after_stopping(
         if stop:
             stopped = await stop_runs(desk, dict.fromkeys(names, ALL_RUNS), by)
             return {name: [each.warning] for name, each in stopped.items() if each.warning}
-        told = await with_each(names, lambda name: _still_under_way(desk, name))
+        # A program may remove thousands one by one, and should not search the queues for each.
+        wanted = dict.fromkeys(names, ALL_RUNS)
+        jobs = await some_started(site_of(desk), wanted) if names and is_person(by) else {}
+        told = await with_each(names, lambda it: _still_under_way(desk, it, jobs.get(it, ())))
     except CoordError as error:
         failure = f"it is done, but the runs under way may go on: {error}"
         if stop:
@@ -65,12 +79,14 @@ async def after_stopping(
     return {name: texts for name, texts in zip(names, told, strict=True) if texts}
 
 
-async def _still_under_way(desk: EditContext, name: str) -> list[str]:
+async def _still_under_way(desk: EditContext, name: str, jobs: Sequence[str]) -> list[str]:
     found = []
     if runs := await unended_runs(site_of(desk), name):
         ids = ", ".join(each.id for each in runs[-IDS_TOLD:])
         some = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
         found.append(f"{some} not ended, and will go on unless you stop its runs: {ids}")
+    if others := len({*jobs} - {each.id for each in runs}):
+        found.append(f"further jobs of its runs go on unless you stop its runs: at least {others}")
     if await _is_backfilling(desk, name):
         found.append("its backfill goes on unless you stop its runs")
     return found

@@ -4,8 +4,9 @@ The history tells of the runs. A search of the queues also finds the jobs that t
 and runs that are older than the history.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import ClassVar, TypeAlias
 
 import msgspec
@@ -19,7 +20,7 @@ from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.names import FLOW_GROUPS
 from coord.workers.jobs.queues import queues
 from coord.workers.jobs.run_info import is_shared_by_runs, run_of
-from coord.workers.jobs.search import SCANNED_MAX, search
+from coord.workers.jobs.search import SCANNED_MAX, find_all, search
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import stage_of
@@ -45,6 +46,9 @@ class StoppedRuns(msgspec.Struct, frozen=True):
     cancelled: int = 0
     ending: int = 0
 
+    def __add__(self, other: "StoppedRuns") -> "StoppedRuns":
+        return StoppedRuns(self.cancelled + other.cancelled, self.ending + other.ending)
+
     @property
     def warning(self) -> str:
         """What people must know of it; "" if everything is stopped."""
@@ -60,32 +64,46 @@ async def unended_runs(site: Site, name: str, zone: str = "UTC") -> list[RunReco
     return [each for each in await read_runs_of(site, name, zone, fired) if not each.has_ended]
 
 
-async def find_started(site: Site, wanted: Wanted) -> dict[str, list[str]]:
-    """Return the ids of the unended jobs and pipelines of some schedules, for those with any."""
-    found: dict[str, dict[str, None]] = {}
+async def find_started(site: Site, wanted: Wanted) -> AsyncIterator[dict[str, list[str]]]:
+    """Yield the ids of the unended jobs and pipelines of some schedules, by name, in two parts.
 
-    def note(name: str, number: int, started: str) -> None:
-        if wanted.get(name) in (ALL_RUNS, number):
-            found.setdefault(name, {})[started] = None
+    The runs in the histories come first, so that they can be cancelled before the long search, and
+    so that this finds what a run has spawned meanwhile.
+    """
+    runs = zip(wanted, await with_each([*wanted], partial(unended_runs, site)), strict=True)
+    first = [(name, run.number, run.id) for name, own in runs for run in own]
+    yield _by_name(wanted, first)
+    jobs = await find_all(site, await queues(site), _UNENDED, partial(_is_of, wanted))
+    seen = {started for _, _, started in first}
+    yield _by_name(wanted, (it for job in jobs if (it := _part_of_run(job)) and it[2] not in seen))
 
-    async def note_runs(name: str) -> None:
-        for run in await unended_runs(site, name):
-            note(name, run.number, run.id)
 
-    def note_job(status: JobStatus) -> bool:
-        job = status.job
-        # A durable function cancels its own jobs, and a shared job also stands for other calls.
-        if job and not (job.group.startswith(FLOW_GROUPS) or is_shared_by_runs(job)):
-            stage = stage_of(job.group)
-            if run := run_of(job):
-                note(run.schedule, run.number, stage[0] if stage else status.id)
-        return False
+async def some_started(site: Site, wanted: Wanted) -> dict[str, list[str]]:
+    """Return what the search of `find_started` finds among the first SCANNED_MAX jobs."""
+    page = await search(site, await queues(site), _UNENDED, partial(_is_of, wanted), SCANNED_MAX)
+    return _by_name(wanted, filter(None, map(_part_of_run, page.jobs)))
 
-    await with_each([*wanted], note_runs)
-    names, after = await queues(site), ""
-    while after := (await search(site, names, _UNENDED, note_job, SCANNED_MAX, after)).after:
-        pass
-    return {name: [*ids] for name, ids in found.items()}
+
+def _part_of_run(status: JobStatus) -> tuple[str, int, str] | None:
+    """Return the schedule and the number of a job's run, and the id to cancel it by."""
+    job = status.job
+    # A durable function cancels its own jobs, and a shared job also stands for other calls.
+    if job is None or job.group.startswith(FLOW_GROUPS) or is_shared_by_runs(job):
+        return None
+    run, stage = run_of(job), stage_of(job.group)
+    return (run.schedule, run.number, stage[0] if stage else status.id) if run else None
+
+
+def _is_of(wanted: Wanted, status: JobStatus) -> bool:
+    return (part := _part_of_run(status)) is not None and part[0] in wanted
+
+
+def _by_name(wanted: Wanted, parts: Iterable[tuple[str, int, str]]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for name, number, started in dict.fromkeys(parts):
+        if wanted[name] in (ALL_RUNS, number):
+            found.setdefault(name, []).append(started)
+    return found
 
 
 async def cancel_started(site: Site, started: Sequence[str], reason: str) -> StoppedRuns:

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse, Refused, Unavailable
 from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
@@ -220,6 +220,19 @@ async def test_a_conflict_on_the_way_sets_everything_back(world: ScheduleWorld) 
         await store.update_many(changes, revisions=revisions, progress=intrude)
     assert (await prices(world), await paused(world)) == ({MANY[0]: 10, MANY[-1]: 7}, "")
     assert [it.state async for it in store.actions()] == ["rolled back"]
+
+
+@in_world
+async def test_an_action_that_was_given_up_changes_nothing_more(world: ScheduleWorld) -> None:
+    def stall(done: int, total: int) -> None:
+        gone.append(
+            asyncio.ensure_future(world.client.delete(world.places.living_actions, prefix=True))
+        )
+
+    gone: list[object] = []
+    with pytest.raises(Unavailable, match="given up"):
+        await world.schedules.update_many(priced(MANY, 1), progress=stall)
+    assert (await prices(world), await world.schedules.history(MANY[-1])) == ({}, ())
 
 
 async def run_steward(world: ScheduleWorld) -> None:
