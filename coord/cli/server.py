@@ -142,7 +142,8 @@ def set_up(
             f"{data} has data already. Leave out --from, or replace them: coord member restore"
         )
     if is_new:
-        _refuse_unusable_ports(wanted)
+        hint = "--host must be a name or an address of this machine, and --port chooses others"
+        refuse_unusable_ports(wanted, hint)
     entries = plan(machine, wanted)
     show(entries, dry_run=dry_run)
     if dry_run:
@@ -235,17 +236,16 @@ def _needs_data(machine: Machine, wanted: Server, unfinished: Path) -> bool:
     return True
 
 
-def _refuse_unusable_ports(wanted: Server) -> None:
+def refuse_unusable_ports(wanted: Server, hint: str) -> None:
+    """Refuse a server that cannot listen on this machine, with a hint at what helps."""
     family = socket.AF_INET6 if ":" in wanted.listen_host else socket.AF_INET
     for port in wanted.ports:
         try:
             socket.create_server((wanted.listen_host, port), family=family).close()
         except OSError as error:
             why = os.strerror(error.errno or 0)
-            raise Misuse(
-                f"cannot listen on port {port} of {wanted.listen_host}: {why}. "
-                "--host must be a name or an address of this machine, and --port chooses others"
-            ) from error
+            where = f"port {port} of {wanted.listen_host}"
+            raise Misuse(f"cannot listen on {where}: {why}. {hint}") from error
 
 
 def show(entries: list[Entry], *, dry_run: bool) -> None:

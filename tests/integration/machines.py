@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import attrs
 import pytest
@@ -34,10 +35,9 @@ key-file = "/etc/coord/tls/members.key"
 trusted-ca-file = "/etc/coord/tls/ca.crt"
 cluster-token = "shop"
 """
-# Only members are run, and a service does not get the log-in of the operator's shell.
+# Only members are run.
 STAND_IN = f"""#!/bin/sh
 case "$*" in *coord@*) ;; *) exit 0;; esac
-unset COORD_ENDPOINTS COORD_USER COORD_PASSWORD COORD_CACERT COORD_CERT COORD_KEY
 exec {sys.executable} -S {SYSTEMCTL} "$@"
 """
 
@@ -87,7 +87,7 @@ class Machine:
             text = text.replace(folder, f"{self.root}{folder}")
         return text
 
-    def run(self, *command: str, code: int = 0, **parameters: str) -> str:
+    def run(self, *command: str, code: int = 0, **parameters: Any) -> str:
         """Run a command as the operator of this machine; returns what it says."""
         done = subprocess.run(
             command,
@@ -161,8 +161,8 @@ class Site:
         for folder, pattern in ((".", "scripts/*"), (UNITS, "systemd/*")):
             for file in DEPLOY.glob(pattern):
                 machine.install(f"{folder}/{file.name}", machine.placed(file.read_text()))
-        for file in ("ca.crt", "members.crt", "members.key"):
-            machine.install(f"etc/coord/tls/{file}", (self.certs.path / file).read_text(), 0o600)
+        for each in ("ca.crt", "members.crt", "members.key"):
+            machine.install(f"etc/coord/tls/{each}", (self.certs.path / each).read_text(), 0o600)
         machine.install(f"etc/coord/{name}.toml", machine.placed(SETTINGS), 0o640)
         return machine
 
@@ -182,8 +182,9 @@ class Site:
         with self.connect(machines, user="", password="") as client:
             apply_change(client, users_on(0))
 
-    def connect(self, machines: Collection[Machine], **other: str) -> coord.Client:
-        return coord.connect(clients(machines), timeout=60, **{**self.access, **other})
+    def connect(self, machines: Collection[Machine], **other: Any) -> coord.Client:
+        access: dict[str, Any] = {**self.access, **other}
+        return coord.connect(clients(machines), timeout=60, **access)
 
     def check(self, machines: Collection[Machine]) -> None:
         """Exactly these members vote, and each refuses a client without TLS or without a log-in."""

@@ -3,7 +3,9 @@
 import pytest
 
 import coord
+from coord.cli.members.local_member import LocalMember
 from coord.client.credentials import Access
+from coord.machine import layout
 from tests.integration.machines import Machine, Site, site
 
 __all__ = ["site"]
@@ -20,7 +22,7 @@ def invite(member: Machine, new: Machine, *options: str) -> list[str]:
 
 def test_a_server_grows_loses_a_machine_and_is_restored(site: Site) -> None:
     n1, n2, n3, spare = map(site.bare_machine, ("n1", "n2", "n3", "n1"))
-    n1.run("coord", "server", "set-up", "--host", "127.0.0.1", "--port", str(n1.port + 1))
+    n1.run(*f"coord server set-up --host 127.0.0.1 --port {n1.port + 1} --space shop/".split())
     with n1.settings.open("a") as file:
         file.write("history-revisions = 54321\n")
     root = str(n1.root / "etc/coord/root.conn")
@@ -31,11 +33,15 @@ def test_a_server_grows_loses_a_machine_and_is_restored(site: Site) -> None:
     assert "has expired or was used" in n3.run(*join, code=1)
     assert not (n3.root / "etc").exists()
     n3.run(*invite(n2, n3))
-    with coord.connect(n2.root / "etc/coord/app.conn", timeout=60) as program:
+    with coord.connect(f"{n2.root}/etc/coord/app.conn", timeout=60) as program:
         program.put("celery/a", "saved")
         n1.lose_power()
         spare.run(*invite(n3, spare, "--replace"))
         assert "history-revisions = 54321" in spare.settings.read_text()
+        assert (
+            LocalMember(layout.Machine(spare.root), "n1").space
+            == LocalMember(layout.Machine(n1.root), "n1").space
+        )
 
         saved = str(n3.root / "saved.snap")
         spare.run(

@@ -75,19 +75,19 @@ def test_members_outlast_a_dead_machine_a_lost_disk_and_a_move(site: Site) -> No
     machines = site.found()
     with site.connect(machines.values()) as client:
         with load(client) as written:
-            known = {"COORD_ENDPOINTS": clients(machines.values())}
+            known = clients(machines.values())
             machines["n2"].lose_power()
             machines["n2"] = site.machine("n2")
-            machines["n2"].run("sh", "replace-machine.sh", **known)
+            machines["n2"].run("sh", "replace-machine.sh", COORD_ENDPOINTS=known)
 
             machines["n3"].lose_power()
             shutil.rmtree(machines["n3"].data)
-            machines["n3"].run("sh", "replace-disk.sh", **known)
+            machines["n3"].run("sh", "replace-disk.sh", COORD_ENDPOINTS=known)
 
             old, machines["n1"] = machines["n1"], site.machine("n1")
             old.stop()
             shutil.copytree(old.data, machines["n1"].data)
-            machines["n1"].run("sh", "move-member.sh", **known)
+            machines["n1"].run("sh", "move-member.sh", COORD_ENDPOINTS=known)
         assert written.errors == []
         written.check(client)
     site.check(machines.values())
@@ -95,9 +95,16 @@ def test_members_outlast_a_dead_machine_a_lost_disk_and_a_move(site: Site) -> No
 
 def test_a_machines_own_store_enters_a_cluster_that_grows_and_shrinks(site: Site) -> None:
     first, second = site.machine("n1"), site.bare_machine("n2")
-    saved, nobody = str(first.root / "own.snap"), {"COORD_USER": "", "COORD_PASSWORD": ""}
-    first.run("coord", "put", "a", "from the start", **nobody)
-    first.run("sh", "save-embedded.sh", FILE=saved, COORD_ENDPOINTS=first.client, **nobody)
+    saved = str(first.root / "own.snap")
+    first.run("coord", "put", "a", "from the start", COORD_USER="", COORD_PASSWORD="")
+    first.run(
+        "sh",
+        "save-embedded.sh",
+        FILE=saved,
+        COORD_ENDPOINTS=first.client,
+        COORD_USER="",
+        COORD_PASSWORD="",
+    )
     first.run("sh", "first-member.sh", CLUSTER=peers([first]))
     site.require_log_ins([first])
     said = first.run("sh", "restore.sh", FILE=saved, CLUSTER=peers([first]))
@@ -128,20 +135,18 @@ def test_the_container_file_makes_a_member_that_counts_as_healthy(site: Site) ->
 
     settings = dict(placed(what).split("=", 1) for step, what in steps if step == "ENV")
     told = dict(steps)
-    entry = shlex.join(json.loads(told["ENTRYPOINT"]))
-    machine.install(f"{UNITS}/coord@n1.service", f"ExecStart={entry}\n")
     files = {"CERT": "members.crt", "KEY": "members.key", "TRUSTED_CA": "ca.crt"}
     settings |= {f"COORD_SERVE_{k}_FILE": str(site.certs.path / v) for k, v in files.items()}
-    machine.run(
-        "systemctl",
-        "start",
-        "coord@n1",
-        COORD_SERVE_NAME="n1",
-        COORD_SERVE_ADVERTISE_PEER=machine.peer,
-        COORD_SERVE_ADVERTISE_CLIENT=machine.client,
-        COORD_SERVE_INITIAL_CLUSTER=peers([machine]),
-        **settings,
-    )
+    settings |= {
+        "COORD_SERVE_NAME": "n1",
+        "COORD_SERVE_ADVERTISE_PEER": machine.peer,
+        "COORD_SERVE_ADVERTISE_CLIENT": machine.client,
+        "COORD_SERVE_INITIAL_CLUSTER": peers([machine]),
+    }
+    lines = [f"Environment={name}={value}" for name, value in settings.items()]
+    lines.append(f"ExecStart={shlex.join(json.loads(told['ENTRYPOINT']))}")
+    machine.install(f"{UNITS}/coord@n1.service", "\n".join(lines))
+    machine.run("systemctl", "start", "coord@n1")
     check = json.loads(placed(told["HEALTHCHECK"].removeprefix("CMD ")))
     wait_for(lambda: subprocess.run(check, capture_output=True).returncode == 0, 60, machine.log)
     site.require_log_ins([machine])

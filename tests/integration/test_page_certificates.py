@@ -23,11 +23,10 @@ from tests.workers.console.served import serving
 def test_the_doctor_names_a_console_with_a_members_certificate(
     tmp_path: Path, certs: CertificateFolder, three_options: tuple[str, ...]
 ) -> None:
-    bob = {"user": "bob", "password": "bobs"}
     (tmp_path / "password").write_text("bobs")
     with (
         started_cluster(tmp_path, nodes=1, options=three_options) as cluster,
-        coord.connect(cluster.endpoints, timeout=60, **bob) as client,
+        coord.connect(cluster.endpoints, timeout=60, user="bob", password="bobs") as client,
     ):
         everything = Permission(Access.READWRITE, b"\0", b"\0")
         apply_change(client, users_on(0, *user_ops("bob", "bobs", everything)))

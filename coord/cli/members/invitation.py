@@ -48,6 +48,7 @@ class Parcel(msgspec.Struct, frozen=True, kw_only=True):
         files: the certificates and keys that the settings name, by path.
         authority: the certificate and key of a prepared server's, which makes the new machine one.
         passwords: of a prepared server's users.
+        space: its job space.
         brings_data: whether the member has moved there with its data folder.
     """
 
@@ -59,6 +60,7 @@ class Parcel(msgspec.Struct, frozen=True, kw_only=True):
     files: dict[str, bytes] = {}
     authority: tuple[bytes, bytes] | None = None
     passwords: dict[str, str] = {}
+    space: str = ""
     brings_data: bool = False
 
     def __repr__(self) -> str:

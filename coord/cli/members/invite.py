@@ -130,7 +130,9 @@ def _parcel(
     parcel = Parcel(name=name, peer=peer, join=(), others=(), settings=settings | paths)
     if member.is_prepared:
         pair, passwords = authority(), member.machine.passwords()
-        parcel = replace(parcel, authority=(pair.certificate, pair.key), passwords=passwords)
+        parcel = replace(
+            parcel, authority=(pair.certificate, pair.key), passwords=passwords, space=member.space
+        )
     files = {}
     for port in ("", "peer-"):
         if trusted := settings.get(f"{port}trusted-ca-file"):

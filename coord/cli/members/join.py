@@ -1,5 +1,6 @@
 """`coord member join`: makes a new machine a member, with an invitation."""
 
+import os
 import sys
 import tomllib
 from collections.abc import Mapping
@@ -7,6 +8,7 @@ from typing import Any
 
 import attrs
 import click
+from click.core import ParameterSource
 
 import coord
 from coord.certificates.hosts import plain_host
@@ -23,7 +25,7 @@ from coord.cli.members.operator import (
     wait_for_member,
     wait_option,
 )
-from coord.cli.server import root_option, service_options, show, start
+from coord.cli.server import refuse_unusable_ports, root_option, service_options, show, start
 from coord.errors import Misuse
 from coord.machine import writer
 from coord.machine.layout import MEMBER_ACCOUNT, Machine
@@ -54,12 +56,16 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
     Example:
         coord member join - -A shop < invitation.txt
     """
+    if machine.is_real and os.geteuid() != 0:
+        raise click.UsageError("run it as root")
     found = invitation.parse(sys.stdin.read(_TEXT_MAX) if text == "-" else text)
     with invitation.opened(found, _REQUEST_MS) as (parcel, client):
         member = LocalMember(machine, parcel.name)
         server = _server(parcel, services)
         entries = _entries(member, parcel, server)
         _refuse_other_use(member, parcel, entries)
+        if server is not None and not member.file.exists():
+            refuse_unusable_ports(server, f"The invitation is for {server.peer}")
         show(entries, dry_run=False)
         writer.write(machine, entries)
         if parcel.brings_data:
@@ -79,6 +85,8 @@ def _server(parcel: Parcel, services: Mapping[str, Any]) -> Server | None:
         if services["app"] or services["backup"]:
             raise click.UsageError("--app and --backup need a cluster of `coord server set-up`")
         return None
+    if click.get_current_context().get_parameter_source("space") is ParameterSource.DEFAULT:
+        services = {**services, "space": parcel.space}
     return Server(
         name=parcel.name,
         host=plain_host(parcel.peer),

@@ -67,6 +67,13 @@ class LocalMember:
         """Whether its machine has the authority and the passwords of `coord server set-up`."""
         return self.machine.connection("root").exists()
 
+    @property
+    def space(self) -> str:
+        """The job space of its prepared machine, as its console has it."""
+        file = self.machine.etc / "console.env"
+        found = re.search(r"(?m)^COORD_SPACE=(\S+)", file.read_text() if file.exists() else "")
+        return found[1] if found else "coord/"
+
     def settings(self) -> Settings:
         """Return its settings; none without a file."""
         return read_settings(str(self.file), "serve") if self.file.exists() else {}

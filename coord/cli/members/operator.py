@@ -3,7 +3,7 @@
 import functools
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +14,7 @@ import coord
 from coord.cli.access import access
 from coord.cli.arguments import SECONDS
 from coord.cli.connection import cluster_options
-from coord.cli.member_access import NOT_LET_IN, access_to_members
+from coord.cli.member_access import access_to_members
 from coord.cli.members.local_member import LocalMember
 from coord.cli.server import root_option
 from coord.client.connection import Connection
@@ -48,6 +48,11 @@ class Operator:
         named = self.connection.endpoints
         return endpoints_from(named, {}) if names_cluster(named) else ()
 
+    @property
+    def logs_in(self) -> bool:
+        """Whether they have named a user or a token."""
+        return bool(self.connection.user or self.connection.token)
+
     def connect(self, config: NodeConfig, *addresses: str, **other: Any) -> coord.Client:
         """Connect to `addresses`, else to the cluster; `other` replaces parts of the log-in."""
         told = self.connection.access
@@ -70,10 +75,11 @@ class Operator:
         """Start, stop or otherwise change the member's service."""
         systemctl(self.member.machine, *verb, self.member.unit)
 
-    def wait(self, config: NodeConfig, wait_ms: int, *, may_be_refused: bool = False) -> None:
+    def wait(self, config: NodeConfig, wait_ms: int, *final: ErrorCode) -> None:
         """Wait until the member has caught up; see `wait_for_member`."""
         with self.connect(config, config.advertise_client) as client:
-            wait_for_member(client, config, wait_ms, may_be_refused=may_be_refused)
+            hopeless = () if self.logs_in else (ErrorCode.LOG_IN_NEEDED,)
+            wait_for_member(client, config, wait_ms, (*final, *hopeless))
 
 
 def as_operator(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -112,19 +118,15 @@ def check_services(machine: Machine) -> None:
 
 
 def wait_for_member(
-    client: coord.Client, config: NodeConfig, wait_ms: int, *, may_be_refused: bool = False
+    client: coord.Client, config: NodeConfig, wait_ms: int, final: Collection[ErrorCode] = ()
 ) -> None:
     """Wait until a member answers with the newest data, and votes unless it is a learner for good.
 
-    Args:
-        client: knows the member's address.
-        config: the member's.
-        wait_ms: how long to wait.
-        may_be_refused: whether a refused log-in is answer enough.
+    Errors are waited out, also refused log-ins: a member that catches up learns of its users late.
 
     Raises:
         Unavailable: it does not do so in time. Its service goes on.
-        Refused: the client may not ask.
+        CoordError: with one of the codes in `final`.
     """
     why = ""
     for _ in attempts(wait_ms):
@@ -133,11 +135,8 @@ def wait_for_member(
                 click.echo(f"{config.name} serves at {config.advertise_client}")
                 return
         except CoordError as error:
-            if error.code in NOT_LET_IN:
-                if not may_be_refused:
-                    raise
-                click.echo(f"{config.name} serves at {config.advertise_client}, but {error}")
-                return
+            if error.code in final:
+                raise
             why = str(error)
     raise Unavailable(
         f"{config.name} was started, but does not serve yet: {why}; "

@@ -13,7 +13,7 @@ from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import ASK_MS, Operator, as_operator, check_services, wait_option
 from coord.cli.members.service import client_option, peer_option
 from coord.config import NodeConfig, parse_initial_cluster
-from coord.errors import CoordError, Corruption, Misuse, Refused
+from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
 from coord.machine import writer
 from coord.protocol.requests import StatusReply
 from coord.transport.addresses import secured
@@ -103,7 +103,10 @@ def restore(
             err=True,
         )
     if is_alone:
-        operator.wait(config, wait_ms, may_be_refused=True)
+        try:
+            operator.wait(config, wait_ms, ErrorCode.LOG_IN_FAILED)
+        except Refused as error:
+            click.echo(f"note: it runs with the backup's users, and {error}", err=True)
         _warn_if_open(operator, config)
         # Or it would one day found an empty cluster without log-ins on a new disk.
         member.change({"initial-cluster": None})
@@ -114,6 +117,8 @@ def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
     """Refuse while other members could go on without this one, as a second cluster."""
     with operator.connect(config) as client:
         answers = client.statuses(timeout_ms=min(operator.timeout_ms, ASK_MS)).values()
+        if operator.logs_in and any(isinstance(each, Refused) for each in answers):
+            answers = client.statuses(timeout_ms=operator.timeout_ms).values()  # a slow log-in
     own = (config.name, secured(config.advertise_peer))
     running = sorted(
         each.name
@@ -128,7 +133,7 @@ def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
 
 def _warn_if_open(operator: Operator, config: NodeConfig) -> None:
     """Warn an operator who logs in, if neither the backup nor older data have required that."""
-    if operator.connection.user or operator.connection.token:
+    if operator.logs_in:
         nobody = {"user": "", "password": "", "token": None}
         with (
             operator.connect(config, config.advertise_client, **nobody) as client,
@@ -171,7 +176,7 @@ def _restore_into(
         run(new_root_password_file=str(member.machine.connection("root")))
     except Refused:  # it has no user root
         run()
-    add_users(member.machine, member.name, config.advertise_peer, folder)
+    add_users(member.machine, member.name, config.advertise_peer, folder, member.space)
 
 
 def _last_data(member: LocalMember) -> Path | None:
