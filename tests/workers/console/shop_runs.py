@@ -143,7 +143,7 @@ def fill_runs(served: Served) -> dict[str, str]:
     run, order = served.do(start)
     wait_for(lambda: served.do(has_settled), 120, lambda: "the runs have not come to their waits")
     return {
-        "push": "schedules/push-offer", "grid": "schedules/sales", "month": "schedules?view=month",
-        "hours": "schedules?view=hours", "run": f"pipelines/{run}?stage=orders",
+        "push": "schedules/push-offer", "grid": "schedules/sales", "day": "schedules?view=day",
+        "import": "schedules?view=import", "run": f"pipelines/{run}?stage=orders",
         "durable": f"jobs/{order}", "batch": "gates/truck",
     }  # fmt: skip

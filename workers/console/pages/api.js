@@ -76,24 +76,24 @@ export const getIfAllowed = (path, otherwise = null) =>
   get(path).catch((error) => (error.status === 403 ? otherwise : Promise.reject(error)));
 
 /** Send a change and return the JSON response. Throws ApiError. */
-export async function post(path, body = {}) {
+export async function post(path, body = {}, timeoutMs = ANSWER_MS) {
   try {
-    return await send(path, body);
+    return await send(path, body, timeoutMs);
   } catch (error) {
     if (error.status === 403) rights.readAt = 0; // they may have changed
     if (error.code !== "forbidden") throw error;
     session = null; // the console has been restarted, and has another token
-    return send(path, body);
+    return send(path, body, timeoutMs);
   }
 }
 
 /** For `catch` after a request that changes nothing, such as a preview: it cannot be "maybe done". */
 export const withoutEffect = (error) => Promise.reject(Object.assign(error, { outcome: "not done" }));
 
-async function send(path, body) {
+async function send(path, body, timeoutMs) {
   const { token } = await getSession();
   const headers = { "content-type": "application/json", "x-coord-token": token };
-  return request(path, { method: "POST", headers, body: toJson(body), redirect: "manual" }, ANSWER_MS);
+  return request(path, { method: "POST", headers, body: toJson(body), redirect: "manual" }, timeoutMs);
 }
 
 /** The status of an error is 0 unless the console itself has answered. */

@@ -44,7 +44,7 @@ export function monthCalendar(month, zone, contentOf, show) {
       ? h(
           "td",
           { "data-day": day, "aria-current": day === today && "date" },
-          h("time", { datetime: day, "data-weekday": WEEKDAYS[weekdayOf(day)] }, Number(day.slice(8))),
+          h("time", { datetime: day }, Number(day.slice(8))),
           contentOf(day),
         )
       : h("td", null);

@@ -1,71 +1,61 @@
-// The list of schedules: search, pages, the last outcomes, and actions on many.
+// The list of schedules: search, order, pages, the last outcomes, and actions on many.
 
 import { get, isAllowed } from "./api.js";
-import {
-  absoluteTime,
-  actionButton,
-  askToConfirm,
-  badge,
-  change,
-  emptyText,
-  errorText,
-  link,
-  notify,
-  relativeTime,
-  table,
-} from "./components.js";
-import { formValues, h } from "./dom.js";
+import { absoluteTime, badge, emptyText, errorText, link, notify, relativeTime, table } from "./components.js";
+import { h } from "./dom.js";
 import { formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
-import { apiPath, askUntil, nameOf, pauseBadge, pauseOrResume } from "./schedule_actions.js";
+import { actOnMany, pauseBadge, pauseOrResume, runButton } from "./schedule_actions.js";
+import { choice, filterForm, messageOf, pageLinks } from "./schedule_parts.js";
+import { exportSchedules, forgetChanges } from "./schedule_sheets.js";
 
-const NAMES_PER_REQUEST = 100;
-const NAMES_SHOWN = 8;
 const STATES = { "": "all", false: "active", true: "paused" };
-/** The label of each action on many, and what its question adds. */
+const LAST_RUNS = { "": "any", true: "failed or missed" };
+const ORDERS = { "": "name", title: "title", next: "next due time", edited: "last edit" };
 const ACTIONS = {
-  skip: ["Skip the next one", "Each leaves out its next due time."],
-  until: ["Pause until…", ""],
-  pause: ["Pause", ""],
-  resume: ["Resume", ""],
-  remove: ["Remove", "They can be restored one by one."],
+  skip: "Skip the next one",
+  until: "Pause until…",
+  pause: "Pause",
+  resume: "Resume",
+  remove: "Remove",
 };
 const selected = new Set(); // also on other pages of the list
-const titles = new Map(); // of the schedules that have been read, by name
+const argumentColumns = new Set(); // of the schedules that have been shown
+let selectedIn = ""; // the filters of the list in which they were selected
 let isBusy = false;
 
-export function enter() {
-  selected.clear();
-  titles.clear();
-}
+export const clearSelection = () => selected.clear();
+export const selection = () => ({ names: [...selected], columns: [...argumentColumns] });
 
-const filtersOf = (query) =>
-  Object.fromEntries([...query].filter(([name, value]) => value && ["search", "paused"].includes(name)));
-
-async function readPage(query, more) {
-  const page = await get(`/api/v1/schedules?${new URLSearchParams({ ...filtersOf(query), ...more })}`);
-  for (const { name, title } of page.schedules) titles.set(name, title);
-  return page;
-}
-
-const titled = (name) => nameOf({ name, title: titles.get(name) });
+const valuesOf = (query, names) =>
+  Object.fromEntries([...query].filter(([name, value]) => value && names.includes(name)));
+const filtersOf = (query) => valuesOf(query, ["search", "paused", "failed"]);
 
 export async function loadList(query) {
-  const page = await readPage(query, { after: query.get("after") ?? "" });
+  const filters = new URLSearchParams(filtersOf(query));
+  if (selectedIn !== String(filters)) selected.clear(); // nobody should act on what the list no longer shows
+  selectedIn = String(filters);
+  const asked = new URLSearchParams({ ...filtersOf(query), ...valuesOf(query, ["sort", "after"]) });
+  const page = await get(`/api/v1/schedules?${asked}`);
+  for (const name of page.schedules.flatMap((each) => Object.keys(each.details))) argumentColumns.add(`args.${name}`);
   // The end of a run is no change of its schedule.
   return { ...page, hasSamples: page.schedules.some((each) => ["waiting", "running"].includes(each.last_run?.state)) };
 }
 
 export function scheduleList({ schedules, count, after }, query, tools) {
-  const filters = filtersOf(query);
-  const isFiltered = Object.keys(filters).length > 0;
-  if (!count && !isFiltered) return emptyText("There are no schedules yet.");
-  const pageLink = (label, more) => link(`/schedules?${new URLSearchParams({ ...filters, ...more })}`, label);
+  if (!count && !Object.keys(filtersOf(query)).length) return emptyText("There are no schedules yet.");
   const mayEdit = isAllowed("/api/v1/schedules");
-  const caption = `${count > schedules.length ? `${schedules.length} of ` : ""}${plural(count, "schedule")}, by name`;
+  const order = ORDERS[query.get("sort")] ?? "name";
+  const caption = `${count > schedules.length ? `${schedules.length} of ` : ""}${plural(count, "schedule")}, by ${order}`;
   return [
-    searchForm(filters, tools.go),
-    mayEdit && count > 0 && bulkBar(count, query, tools),
+    filterForm(
+      query,
+      tools.go,
+      choice("State", "paused", STATES, query.get("paused")),
+      choice("Last run", "failed", LAST_RUNS, query.get("failed")),
+      choice("Sort by", "sort", ORDERS, query.get("sort")),
+    ),
+    count > 0 && bulkBar(count, query, mayEdit, tools),
     schedules.length
       ? h(
           "div",
@@ -73,36 +63,8 @@ export function scheduleList({ schedules, count, after }, query, tools) {
           table(caption, [...(mayEdit ? [marks(schedules, tools.draw)] : []), ...columns(tools.refresh)], schedules),
         )
       : emptyText(count ? "There are no further schedules." : "No schedule matches."),
-    h(
-      "div",
-      { class: "acts" },
-      query.get("after") && pageLink("← First page", {}),
-      after && pageLink("Next page →", { after }),
-    ),
+    pageLinks(query, after),
   ];
-}
-
-function searchForm({ search = "", paused = "" }, go) {
-  const submit = (event) => {
-    event.preventDefault();
-    selected.clear();
-    go(`/schedules?${new URLSearchParams(formValues(event.currentTarget.form ?? event.currentTarget))}`);
-  };
-  const options = Object.entries(STATES).map(([value, text]) =>
-    h("option", { value, selected: value === paused }, text),
-  );
-  return h(
-    "form",
-    { class: "filters", role: "search", onsubmit: submit, "data-key": `search ${search}` },
-    h(
-      "label",
-      { class: "wide" },
-      "Title, description, name or function",
-      h("input", { type: "search", name: "search", value: search, "data-own": true }),
-    ),
-    h("label", null, "State", h("select", { name: "paused", onchange: submit }, options)),
-    h("button", null, "Search"),
-  );
 }
 
 function marks(schedules, draw) {
@@ -130,24 +92,13 @@ function columns(refresh) {
     link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)),
     h("small", null, each.title && `${each.name} · `, each.runs, driftMark(each.declared)),
   ];
-  const run = (each) =>
-    actionButton(
-      "Run now",
-      `${apiPath(each)}/run`,
-      { revision: each.revision },
-      {
-        question: `Run ${nameOf(each)} now?`,
-        subject: nameOf(each),
-        onDone: refresh,
-        done: `A run of ${nameOf(each)} is started`,
-      },
-    );
   return [
     ["schedule", named],
+    ["text", messageOf, "message"],
     ["rule", (each) => each.rule_words],
     [`next, in ${zone}`, next],
     ["last run", lastRun],
-    ["", (each) => [run(each), pauseOrResume(each, refresh)], "acts"],
+    ["", (each) => [runButton(each, refresh), pauseOrResume(each, refresh)], "acts"],
   ];
 }
 
@@ -182,7 +133,7 @@ function driftMark(declared) {
 }
 
 /** It is there without a selection too, so that the rows do not move when one is made. */
-function bulkBar(count, query, { draw, refresh }) {
+function bulkBar(count, query, mayEdit, { draw, refresh, go }) {
   const button = (label, work, isDisabled) => {
     const onclick = async () => {
       isBusy = true;
@@ -194,56 +145,31 @@ function bulkBar(count, query, { draw, refresh }) {
     };
     return h("button", { type: "button", class: "small", onclick, disabled: isBusy || isDisabled }, label);
   };
+  const edit = async () => {
+    forgetChanges();
+    go("/schedules?view=edit");
+  };
   return h(
     "div",
     { class: "acts bulk", "data-key": "bulk" },
-    button(`Select all ${formatNumber(count)}`, () => selectAll(query), false),
-    button("Select none", async () => selected.clear(), !selected.size),
-    h("small", { role: "status" }, `${formatNumber(selected.size)} selected`),
-    Object.entries(ACTIONS).map(([action, [label]]) => button(label, () => actOnMany(action), !selected.size)),
+    button(`Export ${formatNumber(count)}`, () => exportSchedules(filtersOf(query)), false),
+    mayEdit && [
+      button(`Select all ${formatNumber(count)}`, () => selectAll(query), false),
+      button("Select none", async () => selected.clear(), !selected.size),
+      h("small", { role: "status" }, `${formatNumber(selected.size)} selected`),
+      button("Edit…", edit, !selected.size),
+      Object.entries(ACTIONS).map(([action, label]) => button(label, () => actOnSelected(action), !selected.size)),
+    ],
   );
 }
 
 async function selectAll(query) {
-  const names = [];
-  for (let after = ""; after || !names.length; ) {
-    const page = await readPage(query, { after, limit: NAMES_PER_REQUEST });
-    if (!page.schedules.length) break;
-    names.push(...page.schedules.map((each) => each.name));
-    after = page.after;
-  }
+  const { names } = await get(`/api/v1/schedule-names?${new URLSearchParams(filtersOf(query))}`);
   for (const name of names) selected.add(name);
 }
 
 /** Those that were changed leave the selection, so the rest can be tried again. */
-async function actOnMany(action) {
-  const [names, [label, remark]] = [[...selected], ACTIONS[action]];
-  const subject = names.length === 1 ? titled(names[0]) : plural(names.length, "schedule");
-  const shown = names.slice(0, NAMES_SHOWN).map((name) => (titles.get(name) ? titled(name) : name));
-  const listed = `${shown.join(", ")}${names.length > NAMES_SHOWN ? " and others" : ""}. ${remark}`;
-  const until = action === "until" && (await askUntil(subject, "the time zone of each schedule"));
-  if (action === "until" ? !until : !(await askToConfirm(`${label}: ${subject}?`, label, h("p", null, listed)))) return;
-  const [request, failed, verb] = [until ? { action: "pause", until } : { action }, [], label.replace("…", " then")];
-  let done = 0;
-  for (let first = 0; first < names.length; first += NAMES_PER_REQUEST) {
-    const some = names.slice(first, first + NAMES_PER_REQUEST);
-    try {
-      const answer = await change(subject, "/api/v1/bulk/schedules", { ...request, names: some });
-      for (const name of answer.done) selected.delete(name);
-      failed.push(
-        ...answer.failed.map(({ name, error, outcome }) => errorText({ outcome, message: error }, titled(name))),
-      );
-      done += answer.done.length;
-      notify(`${verb}: ${formatNumber(done)} of ${subject} so far`, "waits");
-    } catch (error) {
-      failed.unshift(errorText(error, `the ${some.length} from ${some[0]} on`));
-      break;
-    }
-  }
-  if (!failed.length) notify(`${verb}: done for ${subject}`);
-  else
-    notify(
-      `${verb}: done for ${formatNumber(done)} of ${formatNumber(names.length)}; the others stay selected. ${failed[0]}`,
-      "bad",
-    );
+async function actOnSelected(action) {
+  const answer = await actOnMany(action, [...selected]);
+  for (const name of answer?.done ?? []) selected.delete(name);
 }

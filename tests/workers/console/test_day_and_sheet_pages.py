@@ -1,0 +1,108 @@
+"""The list of a day, the search of the list, imports and edits of many, in a browser."""
+
+from pathlib import Path
+
+import pytest
+
+from coord.workers import Cron, Job, Schedule, ScheduleStore
+from tests.workers.console.served import IN_BROWSER
+
+pytestmark = [*IN_BROWSER, pytest.mark.long]
+EXAMPLE = Path(__file__).parents[3] / "examples" / "push_service" / "pushes.csv"
+CHOOSE_FILE = """
+const [field, chosen] = [document.querySelector('[name=file]'), new DataTransfer()];
+chosen.items.add(new File([Uint8Array.from(arguments[0])], 'pushes.csv'));
+field.files = chosen.files;
+field.dispatchEvent(new Event('change', {bubbles: true}));
+"""
+
+
+def do(served, work):
+    return served.do(lambda jobs: work(ScheduleStore(jobs.client, jobs.places)))
+
+
+def choose_file(page, data):
+    page.wait_for("[name=file]")
+    page.run(CHOOSE_FILE, list(data))
+
+
+def test_a_spreadsheet_is_mended_imported_edited_exported_and_undone(served, page):
+    page.open(f"{served.address}/schedules?view=import")
+    choose_file(page, EXAMPLE.read_bytes().replace(b"11:30", b"noon"))
+    page.wait_for(".changes tr", "'noon' is no time of day")
+    assert not page.shows("button", "Apply")
+    choose_file(page, EXAMPLE.read_bytes())
+    page.wait_for(".changes h2", "6 to create")
+    assert do(served, lambda it: it.names()) == ()
+    page.click("button", "Apply to 6 schedules")
+    page.wait_for(".changes h2", "Done: 6 created")
+
+    page.click(".tabs a", "List")
+    page.wait_for("caption", "6 schedules")
+    page.choose("[name=sort]", "title")
+    page.wait_for("caption", "by title")
+    page.type("[name=search]", "croissant")
+    page.click("button", "Search")
+    page.click("button", "Select all 1")
+    page.wait_for("[role=status]", "1 selected")
+    page.run(
+        "URL.createObjectURL = (blob) => (blob.text().then((text) => (window.saved = text)), '#')"
+    )
+    page.click("button", "Export 1")
+    page.until("window.saved?.includes('croissant') && !window.saved.includes('lunch')")
+    page.click("button", "Edit…")
+    page.type("[name=old]", "3.90")
+    page.type("[name=new]", "2.90")
+    page.click("[data-key=replace] button")
+    page.wait_for(".changes .after", "croissant for 2.90")
+    page.click("button", "Apply to 1 schedule")
+    page.wait_for(".changes h2", "1 changed")
+    assert do(served, lambda it: it.names("2.90")) == ("breakfast",)
+    page.click(".changes button", "Undo")
+    page.click("dialog button.strong")
+    page.wait_for("td", "undone")
+    assert do(served, lambda it: it.names("3.90")) == ("breakfast",)
+    assert page.complaints() == []
+
+
+def test_a_large_import_shows_its_progress(served, page):
+    rows = "".join(f"p{number},push,2098-01-01,9:00,Hi\n" for number in range(2_000))
+    page.open(f"{served.address}/schedules?view=import")
+    page.wait_for("[name=file]")
+    page.run(
+        "window.seen = new Set(); new MutationObserver(() => window.seen.add("
+        "document.querySelector('.changes [role=status]')?.textContent))"
+        ".observe(document.body, {subtree: true, childList: true, characterData: true})"
+    )
+    choose_file(page, f"name,job,date,time,args.text\n{rows}".encode())
+    page.click("button", "Apply to 2,000 schedules")
+    page.wait_for(".changes h2", "Done: 2,000 created")
+    assert [each for each in page.run("return [...window.seen]") if each and "of 2,000" in each]
+
+
+def test_a_day_shows_texts_in_any_zone_and_skips_one(served, page):
+    for name, line in (("chai", "0 9 * * *"), ("often", "* * * * *")):
+        job = Job("push", {"text": f"<b>{name}</b> for two", "audience": "members"})
+        schedule = Schedule(name, job, Cron(line, "Asia/Kolkata"), title=name.title())
+        do(served, lambda it, schedule=schedule: it.set(schedule))
+    page.open(f"{served.address}/schedules?view=month")  # a bookmark of the former calendar
+    page.wait_for(".tabs [aria-current]", "By day")
+    page.open(f"{served.address}/schedules?view=day&day=2098-03-01&zone=Asia/Kolkata")
+    page.wait_for("td time", "09:00")
+    page.wait_for("td.message", "<b>chai</b> for two")
+    page.choose("[name=zone]", "Europe/Berlin")
+    page.wait_for("td time", "04:30")
+    page.click("td button", "Skip")
+    page.click("dialog button.strong")
+    page.wait_for("td .badge", "skipped")
+    page.click("[aria-label='Next day']")
+    page.wait_for("td .badge", "planned")
+    page.choose("[name=outcome]", "failed expired missed")
+    page.wait_for(".empty", "No due time matches")
+    page.choose("[name=outcome]", "")
+    page.wait_for("td .badge", "planned")
+    page.click("[role=note] a", "often")
+    page.wait_for("caption", "50 of 1,440 due times")
+    page.click("a", "Next page")
+    page.wait_for("td time", "00:50")
+    assert page.complaints() == []

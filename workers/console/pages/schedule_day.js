@@ -1,0 +1,135 @@
+// The due times of all schedules on one day, with what was sent or will be.
+
+import { get } from "./api.js";
+import { actionButton, badge, beforeAndAfter, emptyText, link, table } from "./components.js";
+import { addDays, formatDay, pager, todayIn, wallTime } from "./dates.js";
+import { h } from "./dom.js";
+import { formatNumber, plural, zone } from "./format.js";
+import { pageOf } from "./runs.js";
+import { apiPath, nameOf } from "./schedule_actions.js";
+import { choice, filterForm, messageOf, pageLinks, pathWith } from "./schedule_parts.js";
+
+const NAMES_SHOWN = 10;
+const LATE_MS = 60_000;
+const OUTCOMES = {
+  "": "all",
+  "failed expired missed": "failed, expired or missed",
+  done: "done",
+  "waiting running": "under way",
+  planned: "planned",
+  "paused skipped cancelled": "paused, skipped or stopped",
+};
+const ZONES = ["UTC", ...Intl.supportedValuesOf("timeZone")];
+
+export async function loadDay(query) {
+  const asked = new URLSearchParams({ zone: query.get("zone") || zone });
+  for (const name of ["day", "search", "name", "after"]) if (query.get(name)) asked.set(name, query.get(name));
+  for (const each of query.get("outcome")?.split(" ") ?? []) if (each) asked.append("outcome", each);
+  const page = await get(`/api/v1/due-times?${asked}`);
+  // The end of a run is no change of its schedule.
+  return {
+    ...page,
+    hasSamples: page.due_times.some((each) => each.id && ["waiting", "running"].includes(each.outcome)),
+  };
+}
+
+export function dayList(page, query, { go, refresh }) {
+  const { day, zone: where, due_times: times, count } = page;
+  const today = todayIn(where);
+  const pathOf = (other) => pathWith(query, { view: "day", day: other });
+  const near = { Yesterday: -1, Today: 0, Tomorrow: 1 };
+  const nearLink = ([label, step]) => {
+    const other = addDays(today, step);
+    return h("a", { class: "button small", href: pathOf(other), "aria-current": other === day && "date" }, label);
+  };
+  const zones = Object.fromEntries([where, ...ZONES].map((each) => [each, each]));
+  const only = query.get("name");
+  const caption = `${count > times.length ? `${times.length} of ` : ""}${plural(count, "due time")}, in ${where}`;
+  return [
+    h(
+      "div",
+      { class: "days" },
+      pager(formatDay(day), "day", (step) => go(pathOf(addDays(day, step)))),
+      h("div", { class: "acts" }, Object.entries(near).map(nearLink)),
+    ),
+    filterForm(
+      query,
+      go,
+      h(
+        "label",
+        null,
+        "Day",
+        h("input", { type: "date", name: "day", value: day, min: "1971-01-01", max: "8999-12-31" }),
+      ),
+      choice("Time zone", "zone", zones, where),
+      choice("Outcome", "outcome", OUTCOMES, query.get("outcome")),
+    ),
+    only && h("p", null, `Only the schedule ${only}. `, link(pathWith(query, { name: "" }), "Show all")),
+    times.length
+      ? h(
+          "div",
+          { class: "schedules" },
+          table(caption, columns(where, refresh), times, (each) => `${each.name} ${each.at_unix_ms} ${each.id}`),
+        )
+      : emptyText(query.get("search") || query.get("outcome") ? "No due time matches." : "Nothing is due on this day."),
+    pageLinks(query, page.after, { day }),
+    leftOut("Not in this list, as they are due too often:", page.frequent, query),
+    leftOut("Runs of this day may have left the history of:", page.forgotten, query),
+    day < today &&
+      h(
+        "p",
+        { class: "quiet" },
+        "A schedule that has deleted itself, as one of “Send once” does after 30 days, is no longer listed.",
+      ),
+  ];
+}
+
+function columns(where, refresh) {
+  const clock = (unixMs) => wallTime(unixMs, where).slice(11).replace(/:00$/, "");
+  const moment = (unixMs) => `${formatDay(wallTime(unixMs, where).slice(0, 10))}, ${clock(unixMs)}`;
+  const time = ({ at_unix_ms: at, due_unix_ms: due, started_unix_ms: started, cause }) => [
+    h("strong", null, h("time", { datetime: new Date(at).toISOString() }, clock(at))),
+    due !== at && h("small", null, `for ${moment(due)}`),
+    started > at + LATE_MS && h("small", null, `started ${moment(started)}`),
+    ["run", "backfill"].includes(cause) && h("small", null, "on request"),
+  ];
+  const named = ({ name, title, is_removed: isRemoved }) => [
+    link(`/schedules/${name}`, h("bdi", null, title || name)),
+    h("small", null, [title && name, isRemoved && "removed since"].filter(Boolean).join(" · ")),
+  ];
+  const outcome = ({ id, outcome, note }) => [
+    id ? link(pageOf(id), badge(outcome)) : badge(outcome),
+    note && h("small", null, note),
+  ];
+  const skip = (each) =>
+    each.outcome === "planned" &&
+    each.due_unix_ms > Date.now() &&
+    actionButton(
+      "Skip",
+      `${apiPath(each)}/skip`,
+      { due: new Date(each.due_unix_ms).toISOString() },
+      {
+        question: `Skip this due time of ${nameOf(each)}?`,
+        details: beforeAndAfter(
+          [[moment(each.due_unix_ms), each.text || "It runs", "Skipped"]],
+          "Nothing is sent then. Its other due times stay.",
+        ),
+        subject: nameOf(each),
+        style: "small",
+        onDone: refresh,
+      },
+    );
+  return [
+    ["time", time],
+    ["schedule", named],
+    ["text", messageOf, "message"],
+    ["outcome", outcome],
+    ["", skip, "acts"],
+  ];
+}
+
+function leftOut(sentence, names, query) {
+  const links = names.slice(0, NAMES_SHOWN).map((name, at) => [at ? ", " : " ", link(pathWith(query, { name }), name)]);
+  const more = names.length - links.length;
+  return names.length > 0 && h("p", { role: "note" }, sentence, links, more > 0 && ` and ${formatNumber(more)} more`);
+}

@@ -1,0 +1,301 @@
+// Schedules as a spreadsheet: the export, and imports and edits of many with their preview and progress.
+
+import { get, post, withoutEffect } from "./api.js";
+import { badge, beforeAndAfter, emptyText, errorText, link, notify, progressText, table } from "./components.js";
+import { formValues, h } from "./dom.js";
+import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
+import { choice } from "./schedule_parts.js";
+import { undoOfferButton } from "./schedule_undo.js";
+
+const PATH = "/api/v1/schedule-changes";
+const FILE_BYTES_MAX = 1_450_000; // in base64, it must fit a request
+const ROWS_SHOWN = 50; // more on request
+const PROGRESS_MS = 250;
+const LONG_MS = 600_000; // for thousands of rows on a busy machine
+const ENCODINGS = {
+  "": "recognize it",
+  "windows-1252": "Western (Windows)",
+  macintosh: "Western (Mac)",
+  gb18030: "Chinese, simplified",
+  big5: "Chinese, traditional",
+  shift_jis: "Japanese",
+  "windows-1250": "Central European",
+  "windows-1251": "Cyrillic",
+};
+const DATE_ORDERS = { "": "recognize it", dmy: "day/month/year", mdy: "month/day/year" };
+const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "args.text"];
+
+/** The import or edit on the page: {kind, body, rowsShown} and one of progress, error, preview and result. */
+let current = null;
+
+export function forgetChanges() {
+  current = null;
+}
+
+/** Save the schedules that match as a file, with the separator that spreadsheets expect in this language. */
+export async function exportSchedules(filters) {
+  const separator = (1.5).toLocaleString().includes(",") ? ";" : ",";
+  const { file } = await get(`/api/v1/schedule-export?${new URLSearchParams({ ...filters, separator })}`).catch(
+    withoutEffect,
+  );
+  const bytes = Uint8Array.from(atob(file), (each) => each.charCodeAt(0));
+  const href = URL.createObjectURL(new Blob([bytes], { type: "text/csv" }));
+  h("a", { href, download: "schedules.csv" }).click();
+  URL.revokeObjectURL(href);
+}
+
+export function importForm({ draw, go }) {
+  const check = async (event) => {
+    event.preventDefault();
+    const { elements } = event.currentTarget;
+    const [file] = elements.file.files;
+    if (!file) return;
+    const options = { zone, encoding: elements.encoding.value, dates: elements.dates.value };
+    await preview("import", async () => ({ file: await base64Of(file), ...options }), draw);
+  };
+  const own = { "data-own": true };
+  // Otherwise, choosing the same file again after mending it would be no change.
+  const onclick = ({ target }) => (target.value = "");
+  return [
+    h(
+      "p",
+      { class: "description" },
+      "Each row of a CSV file creates or changes one schedule. You see all changes before any is made. ",
+      "An import removes nothing and ends no pause. New rows without a zone get ",
+      `${zone}. For the columns, begin with `,
+      h("button", { type: "button", class: "small", onclick: () => exportSchedules({}).catch(report) }, "an export"),
+    ),
+    h(
+      "form",
+      { class: "filters", onsubmit: check, onchange: check, "data-key": "import" },
+      h(
+        "label",
+        { class: "wide" },
+        "CSV file",
+        h("input", { type: "file", name: "file", accept: ".csv,.tsv,.txt", disabled: isSaving(), onclick, ...own }),
+      ),
+      choice("Encoding", "encoding", ENCODINGS, "", { disabled: isSaving(), ...own }),
+      choice("Order in dates", "dates", DATE_ORDERS, "", { disabled: isSaving(), ...own }),
+    ),
+    outcome("import", { draw, go }),
+  ];
+}
+
+/** `columns` are those of the arguments that the selected schedules are known to have. */
+export function editOfMany({ names, columns }, { draw, go }) {
+  if (!names.length) return emptyText("Select schedules in ", link("/schedules", "the list"), " first.");
+  const field = (label, name, more) => h("label", null, label, h("input", { name, "data-own": true, ...more }));
+  const form = (key, bodyOf, ...fields) => {
+    const onsubmit = (event) => {
+      event.preventDefault();
+      const body = { names, ...bodyOf(formValues(event.currentTarget)) };
+      preview("edit", async () => body, draw);
+    };
+    const button = h("button", { disabled: isSaving() }, "Show the changes");
+    return h("form", { class: "filters", onsubmit, "data-key": key }, fields, button);
+  };
+  const options = [...new Set([...COLUMNS, ...columns])].map((value) => h("option", { value }));
+  return [
+    h("p", null, `Change ${plural(names.length, "selected schedule")}: set a column, or replace a text.`),
+    form(
+      "set",
+      ({ column, cell }) => ({ cells: { [column]: cell } }),
+      field("Column, such as time or args.text", "column", { required: true, list: "columns" }),
+      h("datalist", { id: "columns" }, options),
+      field("New value; empty for the default", "cell"),
+    ),
+    form(
+      "replace",
+      (replace) => ({ replace }),
+      field("Text in titles and messages", "old", { required: true }),
+      field("Replace it with", "new"),
+    ),
+    outcome("edit", { draw, go }),
+  ];
+}
+
+const isSaving = () => Boolean(current?.progress && current.preview);
+const report = (error) => notify(errorText(error), "bad");
+
+async function base64Of(file) {
+  if (file.size > FILE_BYTES_MAX)
+    throw new Error(`The file has more than ${formatBytes(FILE_BYTES_MAX)}. Split it, or use coord schedule import.`);
+  const buffer = await file.arrayBuffer().catch(() => Promise.reject(new Error("Choose the file again.")));
+  return btoa(Array.from(new Uint8Array(buffer), (each) => String.fromCharCode(each)).join(""));
+}
+
+async function preview(kind, bodyOf, draw) {
+  const work = { kind, rowsShown: ROWS_SHOWN };
+  current = work;
+  try {
+    work.body = await bodyOf();
+    work.preview = await send(work, `${PATH}/${kind}/preview`, work.body, draw);
+  } catch (error) {
+    work.error = error.message;
+  }
+  draw();
+}
+
+async function apply(work, why, draw) {
+  try {
+    const body = { ...work.body, why, fingerprint: work.preview.fingerprint };
+    work.result = await send(work, `${PATH}/${work.kind}`, body, draw);
+  } catch (error) {
+    work.error = errorText(error);
+    if (work !== current) report(error);
+  }
+  work.preview = null;
+  draw();
+}
+
+/** Send a request, and ask for its progress until it is answered. */
+async function send(work, path, body, draw) {
+  const progress = crypto.getRandomValues(new Uint32Array(2)).join("-");
+  work.progress = { stage: "checking" };
+  draw();
+  const ask = async () => {
+    const found = await get(`${PATH}/progress?progress=${progress}`).catch(() => null); // the request itself will tell
+    if (!work.progress) return;
+    if (found?.stage) work.progress = found;
+    draw();
+    timer = setTimeout(ask, PROGRESS_MS);
+  };
+  let timer = setTimeout(ask, PROGRESS_MS);
+  try {
+    return await post(path, { ...body, progress }, LONG_MS);
+  } finally {
+    work.progress = null;
+    clearTimeout(timer);
+  }
+}
+
+function outcome(kind, { draw, go }) {
+  const work = current;
+  if (work?.kind !== kind) return null;
+  const part = (key, ...content) => h("section", { class: "changes", "data-key": key }, content);
+  if (work.progress) {
+    const { stage, total } = work.progress;
+    const doing = stage === "saving" ? "Saving: " : "Checking: ";
+    return part("progress", h("p", { role: "status" }, doing, total ? progressText(work.progress) : "…"));
+  }
+  if (work.error) return part("error", h("p", { class: "bad", role: "alert" }, work.error));
+  if (work.result) return part("result", resultOf(work.result, go));
+  return work.preview && part("preview", previewOf(work, draw));
+}
+
+function resultOf({ action, created, changed, warnings }, go) {
+  const undo = {
+    label: "Undo",
+    path: `/api/v1/schedule-actions/${action}/undo`,
+    body: {},
+    question: "Undo these changes?",
+  };
+  const showActions = () => {
+    forgetChanges();
+    go("/schedules?view=actions");
+  };
+  return [
+    h("h2", { role: "status" }, `Done: ${formatNumber(created)} created, ${formatNumber(changed)} changed`),
+    warningsOf(warnings),
+    h(
+      "div",
+      { class: "acts" },
+      h("a", { class: "button", href: "/schedules?view=day" }, "See what is due today"),
+      action && undoOfferButton(undo, "", showActions),
+    ),
+  ];
+}
+
+function previewOf(work, draw) {
+  const { changes, bad_rows: bad, unchanged, warnings } = work.preview;
+  const created = changes.filter((each) => each.is_new).length;
+  const counts = `${formatNumber(created)} to create, ${formatNumber(changes.length - created)} to change`;
+  const rowColumn = work.kind === "import" ? [["row", (each) => each.row]] : [];
+  const showMore = () => {
+    work.rowsShown *= 10;
+    draw();
+  };
+  const badColumns = [...rowColumn, ["name", (each) => each.name], ["what is wrong", (each) => each.error, "bad"]];
+  const warned = changes.toSorted((a, b) => b.warnings.length - a.warnings.length);
+  const shown = (bad.length ? bad : warned).slice(0, work.rowsShown);
+  const hidden = (bad.length || changes.length) - shown.length;
+  const key = (each) => `${each.row} ${each.name}`;
+  return [
+    bad.length
+      ? h("h2", { class: "bad" }, `${plural(bad.length, "bad row")}; nothing is changed until all are mended`)
+      : h("h2", null, changes.length ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
+    warningsOf(warnings),
+    !bad.length && changes.length > 0 && applyForm(work, draw),
+    bad.length > 0 && table("Bad rows", badColumns, shown, key),
+    !bad.length &&
+      changes.length > 0 &&
+      table("The changes, those with warnings first", [...rowColumn, ...CHANGE_COLUMNS], shown, key),
+    hidden > 0 && h("button", { type: "button", onclick: showMore }, `Show more of the other ${formatNumber(hidden)}`),
+  ];
+}
+
+/** @type {any[][]} */
+const CHANGE_COLUMNS = [
+  [
+    "schedule",
+    ({ name, title, is_new: isNew }) => [
+      h("bdi", null, title || name),
+      " ",
+      isNew && badge("new"),
+      h("small", null, title && name),
+    ],
+  ],
+  [
+    "changes",
+    ({ cells, is_new: isNew, warnings }) => [
+      beforeAndAfter(
+        cells.map(({ column, before, after }) => [
+          column.replace(/^args\./, ""),
+          ...(isNew ? [after] : [before, after]),
+        ]),
+      ),
+      warningsOf(warnings),
+    ],
+    "cells",
+  ],
+  ["next due", (each) => formatTime(each.next_unix_ms) || "not due"],
+];
+
+function applyForm(work, draw) {
+  const { changes } = work.preview;
+  const onsubmit = (event) => {
+    event.preventDefault();
+    if (!work.progress) apply(work, formValues(event.currentTarget).why, draw);
+  };
+  const onchange = ({ target }) =>
+    preview(work.kind, async () => ({ ...work.body, next_period: target.checked }), draw);
+  const first = Math.min(...changes.map((each) => each.next_unix_ms ?? Infinity));
+  const isRepeating = changes.some((each) => each.warnings.some((text) => text.includes("runs again")));
+  return [
+    h(
+      "p",
+      null,
+      first < Infinity ? `The first of them is next due at ${formatTime(first)} in ${zone}. ` : "None of them is due. ",
+      "Paused schedules stay paused, and runs that have started keep their old text.",
+    ),
+    (isRepeating || work.body.next_period) &&
+      h(
+        "label",
+        { class: "choice" },
+        h("input", { type: "checkbox", checked: work.body.next_period, onchange }),
+        "Leave out the runs that would be sent a second time",
+      ),
+    h(
+      "form",
+      { class: "filters", onsubmit },
+      h("label", { class: "wide" }, "Reason, for the history", h("input", { name: "why", "data-own": true })),
+      h("button", { class: "strong" }, `Apply to ${plural(changes.length, "schedule")}`),
+    ),
+  ];
+}
+
+const warningsOf = (warnings) => [
+  warnings.slice(0, ROWS_SHOWN).map((each) => h("p", { class: "bad" }, each)),
+  warnings.length > ROWS_SHOWN &&
+    h("p", { class: "bad" }, `and ${plural(warnings.length - ROWS_SHOWN, "more warning")}`),
+];
