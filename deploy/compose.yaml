@@ -33,7 +33,8 @@ services:
         cp app.conn /secrets/app/
         cp backup.conn /secrets/backup/
         cp page.conn tls/console.crt tls/console.key /secrets/console/
-        chown -R 999:999 tls/member.key /server/var /secrets /backup
+        chown -R 999:999 tls/member.key /server/var /backup \
+            /secrets/worker /secrets/app /secrets/backup /secrets/console
     volumes:
       - server:/server
       - backup:/backup

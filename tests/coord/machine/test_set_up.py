@@ -41,7 +41,7 @@ def set_up(machine, *words, code=0):
 
 @pytest.fixture
 def first():
-    return ("--host", "127.0.0.1", "--port", str(free_base_port(8)))
+    return ("--host", "127.0.0.1", "--port", str(free_base_port(1) + 11))
 
 
 def files(machine):
