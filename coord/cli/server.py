@@ -1,5 +1,6 @@
 """`coord server`: prepares a machine, and hands out its connections."""
 
+import asyncio
 import functools
 import os
 import secrets
@@ -13,6 +14,7 @@ from typing import Any
 import click
 
 import coord
+from coord import aio
 from coord.certificates.certificate import read_certificate
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.hosts import plain_host
@@ -32,6 +34,7 @@ from coord.machine.services import systemctl
 from coord.process.directory_sync import sync_directory_at
 
 _START_MS = 60_000
+_WORKER_S = 30.0
 
 
 def root_option(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -155,7 +158,7 @@ def set_up(
     if is_new:
         _create_data(machine, wanted, unfinished, source, point)
     if start(machine, wanted):
-        _wait_until_serving(machine, wanted)
+        asyncio.run(_check_services(machine, wanted))
     click.echo("\n".join(_next_steps(machine, wanted)))
 
 
@@ -195,7 +198,9 @@ def _wanted(
     else:
         authority = make_authority(datetime.now(UTC).replace(microsecond=0), AUTHORITY_DAYS)
     passwords = machine.passwords()
-    if not _has_data(machine.data(given["name"])):  # a later password would be unknown to the data
+    if writer.is_empty(
+        machine.data(given["name"])
+    ):  # a later password would be unknown to the data
         passwords = {user: secrets.token_urlsafe(24) for user in USERS} | passwords
     return Server(authority=authority, passwords=passwords, **given, **services)
 
@@ -215,14 +220,10 @@ def _known(machine: Machine) -> dict[str, Any]:
     return {"name": name, "host": plain_host(peer), "port": int(peer.rpartition(":")[2])}
 
 
-def _has_data(folder: Path) -> bool:
-    return folder.is_dir() and any(each.name != "lost+found" for each in folder.iterdir())
-
-
 def _needs_data(machine: Machine, wanted: Server, unfinished: Path) -> bool:
     """Tell whether the member's data are yet to be made; refuse foreign and lost ones."""
     data, is_prepared = machine.data(wanted.name), machine.settings(wanted.name).exists()
-    if _has_data(data):
+    if not writer.is_empty(data):
         if not is_prepared:
             raise Misuse(f"{data} has data without settings; move it away, and give it to --from")
         return False
@@ -286,14 +287,37 @@ def _create_data(
     unfinished.rmdir()
 
 
-def _wait_until_serving(machine: Machine, wanted: Server) -> None:
+async def _check_services(machine: Machine, wanted: Server) -> None:
+    """Wait for the member and a worker, since systemd reports success once a process exists."""
+    async with aio.connect(str(machine.connection("root")), timeout_ms=_START_MS) as client:
+        try:
+            await client.auth.status()
+        except CoordError as error:
+            see = f"see journalctl -u coord@{wanted.name}"
+            raise NotDone(f"the member does not serve: {error}; {see}") from error
+        if wanted.app and not await _worker_appears(client, wanted.space):
+            click.echo(
+                f"coord: warning: no worker has started in the job space {wanted.space} after "
+                f"{_WORKER_S:.0f} s; see journalctl -u coord-worker@app",
+                err=True,
+            )
+
+
+async def _worker_appears(client: aio.Client, space: str) -> bool:
+    from coord.workers.jobs.keys import KeyLayout  # slow to import
+    from coord.workers.worker_registry import living_workers
+
+    places = KeyLayout(os.fsencode(space))
     try:
-        with coord.connect(str(machine.connection("root")), timeout_ms=_START_MS) as client:
-            client.auth.status()
-    except CoordError as error:
-        raise NotDone(
-            f"the member does not serve: {error}; see journalctl -u coord@{wanted.name}"
-        ) from error
+        async with asyncio.timeout(_WORKER_S), client.watch(places.workers, prefix=True) as watch:
+            # By host, because restored data may still list the workers of another machine.
+            while all(
+                each.host != socket.gethostname() for each in await living_workers(client, places)
+            ):
+                await anext(watch)
+    except TimeoutError:
+        return False
+    return True
 
 
 def _next_steps(machine: Machine, wanted: Server) -> list[str]:
@@ -343,11 +367,22 @@ def connection(
             url_text(*parts)
         )
         return
-    path = out.absolute()
-    writer.put(machine, Entry(path, "", file_text(*parts).encode(), 0o600, owner=""))
+    path = out.resolve()
+    _save(machine, path, file_text(*parts))
     print_json({"file": str(path)}) if form is Format.JSON else click.echo(
         f"COORD_ENDPOINTS={path}"
     )
+
+
+def _save(machine: Machine, path: Path, text: str) -> None:
+    """Write a connection file; one that is renewed stays readable for its program."""
+    before = path.stat() if path.exists() else None
+    if before and not path.is_file():
+        raise Misuse(f"{path} is no plain file; without --out, the connection is printed")
+    mode = before.st_mode & 0o660 if before else 0o600
+    writer.put(machine, Entry(path, "", text.encode(), mode, owner=""))
+    if before:
+        os.chown(path, before.st_uid, before.st_gid)
 
 
 def _client_addresses(file: Path, known: tuple[str, ...]) -> tuple[str, ...]:

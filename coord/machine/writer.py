@@ -1,16 +1,20 @@
 """Writes the files of a machine, each whole or not at all, with its owner and mode."""
 
 import os
-import shutil
+import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from coord.client.url import file_text, read_connection
+from coord.errors import NotDone
 from coord.machine.layout import MEMBER_ACCOUNT, PAGE, USERS, Machine
 from coord.machine.plan import Entry
 from coord.machine.services import run
 from coord.process.directory_sync import sync_directory_at
 from coord.process.file_sync import sync_file
+
+if sys.platform != "win32":  # the help of the commands works there too
+    import pwd
 
 
 def missing(entries: Iterable[Entry]) -> list[Entry]:
@@ -26,12 +30,15 @@ def write(machine: Machine, entries: Sequence[Entry]) -> None:
     """Create the entries that are missing, and the system users that own them.
 
     Raises:
-        NotDone: a system user cannot be added.
+        NotDone: a system user cannot be added, or a folder has files of another one.
         OSError: a file cannot be written; those before it stay, and the call can be repeated.
     """
     if machine.is_real:
         for account in sorted({entry.owner for entry in entries} | {MEMBER_ACCOUNT}):
             _add_account(account)
+        for entry in entries:
+            if entry.content is None and entry.path.is_dir():
+                _adopt(entry)
     for entry in missing(entries):
         put(machine, entry)
 
@@ -49,7 +56,7 @@ def put(machine: Machine, entry: Entry) -> None:
             file.flush()
             sync_file(file.fileno())
     if machine.is_real and entry.owner:
-        shutil.chown(fresh, entry.owner, entry.owner)
+        _give(fresh, entry.owner)
     fresh.chmod(entry.mode)
     fresh.replace(entry.path)
     sync_directory_at(entry.path.parent)
@@ -68,7 +75,7 @@ def hand_over(machine: Machine, folder: Path) -> None:
     if machine.is_real:
         for path in (*folder.rglob("*"), folder):
             if not path.is_symlink():
-                shutil.chown(path, MEMBER_ACCOUNT, MEMBER_ACCOUNT)
+                _give(path, MEMBER_ACCOUNT)
 
 
 def set_addresses(machine: Machine, addresses: Sequence[str]) -> None:
@@ -82,9 +89,29 @@ def set_addresses(machine: Machine, addresses: Sequence[str]) -> None:
             put(machine, Entry(path, "", text, path.stat().st_mode & 0o777, owner))
 
 
-def _add_account(name: str) -> None:
-    import pwd  # not on Windows
+def is_empty(folder: Path) -> bool:
+    """Tell whether a folder is missing, or has only what a new volume has."""
+    return not folder.is_dir() or all(each.name == "lost+found" for each in folder.iterdir())
 
+
+def _adopt(entry: Entry) -> None:
+    """Let a service write to a folder that the operator has made, such as a mounted one."""
+    if entry.path.stat().st_uid == pwd.getpwnam(entry.owner).pw_uid:
+        return
+    if not is_empty(entry.path):
+        raise NotDone(
+            f"{entry.path} has files, and is not the user {entry.owner}'s. Name an empty folder "
+            f"for the {entry.purpose}, or run: chown -R {entry.owner}: {entry.path}"
+        )
+    _give(entry.path, entry.owner)
+
+
+def _give(path: Path, name: str) -> None:
+    account = pwd.getpwnam(name)
+    os.chown(path, account.pw_uid, account.pw_gid)
+
+
+def _add_account(name: str) -> None:
     try:
         pwd.getpwnam(name)
     except KeyError:

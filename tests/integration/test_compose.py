@@ -56,7 +56,9 @@ class Containers:
             **{f"//*:{7411 + n}": f"//127.0.0.1:{self.port + n}" for n in (0, 1, 3)},
             "0.0.0.0:7480": f"127.0.0.1:{self.port + 69}",
         }
-        return re.sub(rf"(?<![\w/-])({'|'.join(map(re.escape, changes))})", lambda old: changes[old[0]], text)
+        return re.sub(
+            rf"(?<![\w/-])({'|'.join(map(re.escape, changes))})", lambda old: changes[old[0]], text
+        )
 
     def start(self, name):
         service = self.services[name]

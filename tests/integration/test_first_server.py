@@ -254,6 +254,13 @@ def test_no_log_report_or_command_line_has_a_password(server, tmp_path):
     assert secrets_in(server, everything) == []
 
 
+def test_a_repetition_changes_nothing_and_finds_the_worker(server):
+    again = server.command("coord server set-up -A shop")
+    done = subprocess.run(again, env=server.environment, capture_output=True, text=True)
+    assert done.returncode == 0
+    assert ("write " in done.stdout, "no worker" in done.stderr) == (False, False)
+
+
 def test_jobs_enqueue_with_the_connection_of_their_worker(server):
     job = server.python("import shop; print(shop.chain.enqueue().result(timeout=120))")
     assert server.python(WAIT.format(job)) == "42"

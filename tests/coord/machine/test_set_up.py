@@ -5,6 +5,7 @@ import shutil
 import socket
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -75,18 +76,8 @@ def test_only_secrets_are_closed_whatever_the_umask_and_none_is_printed(machine,
     assert {path.stat().st_mode & 0o777 for path in (machine.etc, machine.tls)} == {0o755}
 
 
-def test_each_service_gets_only_its_own_secrets(machine, first, monkeypatch):
-    planned = []
-    write = writer.write
-    monkeypatch.setattr(writer, "write", lambda *given: (planned.extend(given[1]), write(*given)))
+def test_neither_jobs_nor_the_page_have_the_rights_of_a_member(machine, first):
     set_up(machine, *first, "-A", "shop")
-    assert {each.path.name: each.owner for each in planned if each.owner != "root"} == {
-        "member.key": "coord",
-        "backup.conn": "coord",
-        "coord-continuous": "coord",
-        "worker.conn": "coord-worker",
-        "console.key": "coord-console",
-    }
     assert "\nUser=coord-worker\n" in (machine.units / "coord-worker@.service").read_text()
     assert read_certificate((machine.tls / "console.crt").read_bytes()).kind is Kind.SERVER
     assert "user" not in read_connection(str(machine.connection("page"))).access
@@ -158,6 +149,54 @@ def test_a_taken_port_or_a_bad_name_is_refused_before_anything_is_written(machin
     assert "only letters" in set_up(machine, *first, "--name", "../n1", code=2)
     assert "give --host" in set_up(machine, code=2)
     assert files(machine) == {}
+
+
+def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch):
+    """The system's calls are recorded, not made."""
+    accounts, owners = {"root": 0, "coord": 901}, {}
+
+    def account(name):
+        return SimpleNamespace(pw_uid=accounts[name], pw_gid=accounts[name])
+
+    def useradd(*command):
+        accounts[command[-1]] = 901 + len(accounts)
+
+    monkeypatch.setattr(Machine, "is_real", True)
+    monkeypatch.setattr("coord.cli.server.os.geteuid", lambda: 0)
+    monkeypatch.setattr("coord.cli.server.start", lambda *_: False)
+    monkeypatch.setattr("coord.machine.plan._program", lambda _: "coord")
+    monkeypatch.setattr(writer, "pwd", SimpleNamespace(getpwnam=account))
+    monkeypatch.setattr(writer, "run", useradd)
+    monkeypatch.setattr(os, "chown", lambda path, user, _: owners.update({path.name: user}))
+    (mounted := machine.root / "mounted").mkdir()
+    (mounted / "photos").touch()
+    assert "Name an empty folder" in set_up(machine, *first, "--backup", str(mounted), code=1)
+    (mounted / "photos").unlink()
+    set_up(machine, *first, "--backup", str(mounted))
+    names = {number: name for name, number in accounts.items()}
+    assert {file: names[user] for file, user in owners.items() if user} == {
+        **dict.fromkeys(("mounted", "data", "identity"), "coord"),
+        **dict.fromkeys((".member.key.new", ".backup.conn.new"), "coord"),
+        ".worker.conn.new": "coord-worker",
+        ".console.key.new": "coord-console",
+    }
+
+
+def test_a_renewed_connection_file_stays_readable_for_its_program(machine, first, monkeypatch):
+    set_up(machine, *first)
+    monkeypatch.setattr("coord.cli.server._client_addresses", lambda *_: ("tls://n2:7412",))
+    out = machine.root / "app.conn"
+
+    def write(path):
+        words = ["server", "connection", "app", "--root", str(machine.root), "--out", str(path)]
+        return CliRunner().invoke(main, words).exit_code
+
+    assert (write(out), out.stat().st_mode & 0o777) == (0, 0o600)
+    out.chmod(0o644)
+    assert (write(out), out.stat().st_mode & 0o777) == (0, 0o640)
+    assert read_connection(str(out)).addresses == ("tls://n2:7412",)
+    os.mkfifo(pipe := machine.root / "pipe")
+    assert (write(pipe), pipe.is_fifo()) == (2, True)
 
 
 def test_new_addresses_leave_the_passwords(machine, first):
