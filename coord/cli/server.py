@@ -26,7 +26,7 @@ from coord.cli.founding import add_users
 from coord.cli.output import Format, print_json, write_out
 from coord.cli.settings_file import read_settings
 from coord.client.url import file_text, read_connection, url_text
-from coord.errors import CoordError, Misuse, NotDone, Refused, Unavailable
+from coord.errors import CoordError, Misuse, NotDone, Unavailable
 from coord.machine import writer
 from coord.machine.layout import USERS, Machine
 from coord.machine.plan import PORT, Entry, Server, plan
@@ -261,30 +261,31 @@ def _create_data(
     machine: Machine, wanted: Server, unfinished: Path, source: str | None, point: dict[str, Any]
 ) -> None:
     """Make the data beside their place, so that no member ever starts on them without log-ins."""
-    folder = unfinished / "data"
-    shutil.rmtree(folder, ignore_errors=True)  # of an interrupted run
+    folder = unfinished / "empty"
+    for left in unfinished.iterdir():  # by an interrupted run
+        shutil.rmtree(left)
+    add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
     if source is not None:
         from coord.cli import snapshot  # slow to import
 
-        restore = functools.partial(
-            click.get_current_context().invoke,
+        # The log-ins go into the snapshot itself. Were they only in the log after it, a member that
+        # starts or joins would hold the data without them for a moment.
+        users, folder = folder, unfinished / "restored"
+        click.get_current_context().invoke(
             snapshot.restore,
             source=source,
             name=wanted.name,
             data_dir=folder,
             initial_cluster=f"{wanted.name}={wanted.peer}",
+            keep_log_ins=users,
+            new_root_password_file=str(machine.connection("root")),
             **point,
         )
-        try:
-            restore(new_root_password_file=str(machine.connection("root")))
-        except Refused:  # it has no user root, as that of an embedded store
-            shutil.rmtree(folder, ignore_errors=True)
-            restore()
-    add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
+        add_users(machine, wanted.name, wanted.peer, folder, wanted.space)
     writer.hand_over(machine, folder)
     folder.replace(machine.data(wanted.name))
     sync_directory_at(unfinished.parent)
-    unfinished.rmdir()
+    shutil.rmtree(unfinished)
 
 
 async def _check_services(machine: Machine, wanted: Server) -> None:

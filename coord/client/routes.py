@@ -311,6 +311,13 @@ class Routes:
             return ErrorCode.TIMED_OUT, leads
         if refusal is None and not ready:
             return self._faults(self._endpoints)
+        if (
+            refusal
+            and refusal[0] == ErrorCode.LOG_IN_NEEDED
+            and not self._settings.credentials.lack
+        ):
+            # As at a joining member, which learns of the users after it has greeted.
+            return ErrorCode.TIMED_OUT, "the log-in has not finished"
         return refusal
 
     def _leader_out_of_reach(self, address: str) -> str:

@@ -119,6 +119,8 @@ def test_from_a_laptop_to_three_servers_through_a_loss_and_a_restore(reader):
     assert voters(reader, one) == ["n1", "n2", "n3"]
     reader.connects(laptop, one)
 
+    assert "whoever reaches" not in two.logs()  # no moment with the data but without log-ins
+
     one.lose_power()
     assert laptop.python("import shop; print(shop.add.enqueue(2, 3).result(timeout=120))") == "5"
     nine = reader.host(9)
@@ -284,7 +286,8 @@ def test_the_value_connects_django_and_its_worker(server, tmp_path):
     options = {"endpoints": server.variables["COORD_ENDPOINTS"], "enqueue": "immediate"}
     backend = {"BACKEND": "coord.django.Backend", "QUEUES": ["web"], "OPTIONS": options}
     (tmp_path / "settings.py").write_text(
-        "SECRET_KEY = 'x'; USE_TZ = True; INSTALLED_APPS = ['django_tasks', 'coord.django', 'chores']\n"
+        "SECRET_KEY = 'x'; USE_TZ = True\n"
+        "INSTALLED_APPS = ['django_tasks', 'coord.django', 'chores']\n"
         f"TASKS = {{'default': {backend!r}}}\n"
     )
     (tmp_path / "chores").mkdir()

@@ -178,6 +178,19 @@ def test_who_cannot_log_in_hears_soon_what_to_do(credentials, code, said) -> Non
     assert talk.bench.core.next_wake_ms(talk.bench.now_ms) > 1e9, "and nothing is asked for ever"
 
 
+def test_a_request_whose_time_ends_during_the_log_in_is_not_refused() -> None:
+    talk = Talk(ANN, users=False)
+    talk.hear()
+    talk.change(users_on(0, *user_ops("ann", "anns", ALL)))
+    talk.node.clients.take(talk.route)  # the new greeting is late
+    (answer,) = talk.bench.read(Range(b"k"), pinned=A, timeout_ms=100)
+    for _, frame in talk.bench.wire.take():
+        talk._take(talk.node.ask_from(talk.route, frame))
+    talk.bench.pass_ms(200)
+    assert answer.error.code is ErrorCode.TIMED_OUT
+    assert "log-in has not finished" in str(answer.error)
+
+
 def test_a_user_made_a_moment_later_gets_in_and_nothing_was_refused() -> None:
     talk = Talk(Credentials("bob", "bobs"))
     (answer,) = talk.bench.write(Put(b"k"))

@@ -175,7 +175,7 @@ def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch
     set_up(machine, *first, "--backup", str(mounted))
     names = {number: name for name, number in accounts.items()}
     assert {file: names[user] for file, user in owners.items() if user} == {
-        **dict.fromkeys(("mounted", "data", "identity"), "coord"),
+        **dict.fromkeys(("mounted", "empty", "identity"), "coord"),
         **dict.fromkeys((".member.key.new", ".backup.conn.new"), "coord"),
         ".worker.conn.new": "coord-worker",
         ".console.key.new": "coord-console",
