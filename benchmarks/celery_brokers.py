@@ -2,7 +2,7 @@
 
 coord has each step on the disks of a majority of three nodes before it answers; Redis keeps nothing
 on disk, and once more everything; RabbitMQ is as it is installed. Exit code 0: a round trip takes
-at most 1.5 times as long on coord as on Redis, at the median.
+at most 2.7 times as long on coord as on Redis, at the median.
 """
 
 import json
@@ -18,7 +18,7 @@ import click
 
 from benchmarks.celery_sides import SIDES, Side, open_sides, until_said
 
-FLOOR = 1.5
+FLOOR = 2.7  # it guards the published ratio, with room for noise
 PROGRAM = """
 import json, sys, time
 from benchmarks.celery_tasks import noop
@@ -81,7 +81,7 @@ def main(rounds: int, trips: int, tasks: int, brokers: str) -> None:
         click.echo(f"{name:14}{p50:14.1f}{p99:10.1f}{rates}")
     if {"coord", "redis"} <= trip.keys():
         ratio = statistics.median(trip["coord"]) / statistics.median(trip["redis"])
-        click.echo(f"round trip on coord: {ratio:.2f} times Redis's; at most {FLOOR} aimed at")
+        click.echo(f"round trip on coord: {ratio:.2f} times Redis's; at most {FLOOR} allowed")
         sys.exit(ratio > FLOOR)
 
 

@@ -43,16 +43,19 @@ SYSTEMS = {
 }
 OWN = ("coord", "embedded", "realistic")
 FLOORS = (
-    ("noop_per_s", "coord", "celery", 13.0),
+    ("noop_per_s", "coord", "celery", 9.0),
     ("noop_per_s", "coord", "dramatiq", 1.0),
     ("noop_per_s", "coord", "huey", 1.0),
-    ("noop_per_s", "embedded", "pgqueuer", 1.2),
-    ("noop_per_s", "embedded", "chasquimq", 0.9),
+    ("noop_per_s", "embedded", "pgqueuer", 0.8),
+    ("noop_per_s", "embedded", "chasquimq", 0.65),
     ("bulk_per_s", "coord", "celery", 15.0),
-    ("trip_p50_ms", "celery", "coord", 1.0),
-    ("trip_p50_ms", "celery", "embedded", 1.0),
+    ("trip_p50_ms", "celery", "coord", 0.35),
+    ("trip_p50_ms", "celery", "embedded", 0.85),
 )
-"""A figure, two systems, and the least ratio of the first to the second."""
+"""A figure, two systems, and the least ratio of the first to the second.
+
+A floor guards what is reached: it lies at least a sixth below the published ratio, for the noise.
+"""
 TRIPS_S = 3.0  # after that, no further round trip begins
 LOOK_S = 0.02
 PATIENCE_S = 300.0

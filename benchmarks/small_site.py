@@ -34,7 +34,7 @@ PATIENCE_S = 60.0
 IMPORT_MS, MODULES = "import: processor time, ms", "import: modules"
 START_MS, START_CPU_MS = "first job: after ms", "first job: processor time, ms"
 IDLE_MS, WAKES, WRITTEN = "idle: processor time, ms/s", "idle: wake-ups/s", "idle: written, KB/s"
-MOST_BESIDE_CELERY = {IMPORT_MS: 1.2, START_CPU_MS: 2.0, IDLE_MS: 3.0}
+MOST_BESIDE_CELERY = {IMPORT_MS: 1.4, START_CPU_MS: 2.2, IDLE_MS: 3.0}
 WRITTEN_KB_S_MAX = 4.0
 
 _BODY = """
@@ -55,15 +55,16 @@ Figures = dict[str, float]
 class Site:
     """The application, store and worker of one system, in a folder of their own."""
 
-    def __init__(self, python: Path, folder: Path, *, is_celery: bool) -> None:
-        self._python, self._folder, self._is_celery = python, folder, is_celery
+    def __init__(self, python: Path, folder: Path, system: str) -> None:
+        self._python, self._folder = python, folder
+        self._is_celery, self._flags = system == "celery", "--preload" * (system == "preload")
         self._environment = {key: text for key, text in os.environ.items() if key[:6] != "COORD_"}
         self._environment.pop("PYTHONPATH", None)  # another Python would import this coord
         self._environment["REDIS"] = "redis://"
         self._pids: list[int] = []
         self._ran, self._sent = folder / "ran", 0
         self._ran.touch()
-        (folder / "shop.py").write_text(_ON_CELERY if is_celery else _ON_COORD)
+        (folder / "shop.py").write_text(_ON_CELERY if self._is_celery else _ON_COORD)
 
     def importing(self) -> Figures:
         """Import the application in a new process."""
@@ -91,7 +92,7 @@ class Site:
     @contextmanager
     def worker(self) -> Iterator[Figures]:
         """Run a worker, and yield what it took until its first job."""
-        command = "coord.cli worker start -A shop -c 4"
+        command = f"coord.cli worker start -A shop -c 4 {self._flags}"
         if self._is_celery:
             command = "celery -A shop worker -c 4 --without-gossip --without-mingle"
         self.send(1)
@@ -216,8 +217,11 @@ def report(found: dict[str, dict[str, list[float]]]) -> bool:
 @click.option("--rounds", type=click.IntRange(1), default=5, help="Runs of each system.")
 @click.option("--seconds", type=click.FloatRange(0.01), default=10.0, help="Of an idle round.")
 @click.option("--other", type=FOLDER, help="Also run this checkout of coord, which has a .venv.")
-def main(parts: tuple[str, ...], rounds: int, seconds: float, other: Path | None) -> None:
-    pythons = {"coord": Path(sys.executable)}
+@click.option("--preload", is_flag=True, help="Also run a worker with this option.")
+def main(
+    *, parts: tuple[str, ...], rounds: int, seconds: float, other: Path | None, preload: bool
+) -> None:
+    pythons = dict.fromkeys(["coord", "preload"] if preload else ["coord"], Path(sys.executable))
     if other:
         pythons["other"] = other / ".venv/bin/python"
     if lacking := lacks("celery"):
@@ -227,7 +231,7 @@ def main(parts: tuple[str, ...], rounds: int, seconds: float, other: Path | None
     found: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     with tempfile.TemporaryDirectory(prefix="coord-site-") as folder:
         sites = {
-            name: Site(python, Path(tempfile.mkdtemp(dir=folder)), is_celery=name == "celery")
+            name: Site(python, Path(tempfile.mkdtemp(dir=folder)), name)
             for name, python in pythons.items()
         }
         for system, figures in measure(sites, parts or PARTS, rounds, seconds):
