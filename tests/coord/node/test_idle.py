@@ -29,7 +29,7 @@ def rested() -> LoneNode:
 
 def test_a_member_without_peers_wakes_only_to_check_its_disk() -> None:
     lone, checks = rested(), []
-    lone.storage.check = lambda: checks.append(lone.clock.now_ms())
+    lone.storage.check = lambda: checks.append(lone.clock.now_ms())  # type: ignore[method-assign]
     assert [sleep(lone, 0) for _ in range(20)] == [1000] * 20
     assert len(checks) == 20
 
@@ -92,7 +92,7 @@ def test_a_pause_during_a_sleep_leaves_a_lease_most_of_its_time(ttl_ms: int) -> 
     lone.clock.advance(60_000)
     lone.write(Put(b"k"))
     store = lone.node.store
-    assert store.next_deadline_ms() - store.time_ms > 0.6 * ttl_ms
+    assert (store.next_deadline_ms() or 0) - store.time_ms > 0.6 * ttl_ms
 
 
 def test_a_lease_ends_within_a_tick_although_the_leader_sleeps() -> None:

@@ -126,7 +126,8 @@ def test_it_wakes_up_for_a_job_after_a_long_rest(pipe: Pipe) -> None:
 
 
 def test_a_long_job_costs_one_look_and_none_follows_it(pipe: Pipe) -> None:
-    dozing, looks = threading.Semaphore(0), []
+    dozing = threading.Semaphore(0)
+    looks: list[object] = []
 
     class Telling(Listener):
         def _doze(self) -> None:
