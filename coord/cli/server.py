@@ -1,19 +1,16 @@
-"""`coord server`: prepares a machine, and hands out its connections."""
+"""`coord server`: prepares a machine for production."""
 
 import asyncio
-import functools
 import os
 import secrets
 import shutil
 import socket
-from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import click
 
-import coord
 from coord import aio
 from coord.certificates.certificate import read_certificate
 from coord.certificates.folder import AUTHORITY, CertificateFolder
@@ -21,12 +18,11 @@ from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import make_authority
 from coord.cli.backup_source import PathOrUrl, point_options
 from coord.cli.cert import AUTHORITY_DAYS
-from coord.cli.console_process import check_installed
 from coord.cli.founding import add_users
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.machine_options import root_option, service_options
+from coord.cli.server_connection import connection
 from coord.cli.settings_file import read_settings
-from coord.client.url import file_text, read_connection, url_text
-from coord.errors import CoordError, Misuse, NotDone, Unavailable
+from coord.errors import CoordError, Misuse, NotDone
 from coord.machine import writer
 from coord.machine.layout import USERS, Machine
 from coord.machine.plan import PORT, Entry, Server, plan
@@ -37,50 +33,6 @@ _START_MS = 60_000
 _WORKER_S = 30.0
 
 
-def root_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add `--root`, passed as `machine`."""
-    return click.option(
-        "--root", "machine", metavar="FOLDER", envvar="COORD_ROOT", default="/",
-        callback=lambda _context, _parameter, value: Machine(value),
-        help="Keep all files under this folder instead of /, add no system users, and call only "
-        "a systemctl in its bin/. Default: COORD_ROOT, else /.",
-    )(command)  # fmt: skip
-
-
-def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options for what runs beside the member, passed as `services`: fields of `Server`.
-
-    The command also needs `root_option`.
-    """
-
-    @click.option(
-        "-A", "--app", metavar="MODULE[:APP]", default="",
-        help="Run a worker for all queues of this application.",
-    )  # fmt: skip
-    @click.option(
-        "--app-dir", metavar="FOLDER", type=click.Path(path_type=Path),
-        help="The folder of that application. Default: /srv/app.",
-    )  # fmt: skip
-    @click.option(
-        "--space", default="coord/", show_default=True, help="Job space of that application."
-    )
-    @click.option(
-        "--backup", metavar="PLACE", default="",
-        help="Folder or URL of the continuous backup. Default: /var/backups/coord-continuous.",
-    )  # fmt: skip
-    @functools.wraps(command)
-    def run(
-        *args: Any, app: str, app_dir: Path | None, space: str, backup: str, **others: Any
-    ) -> Any:
-        app_dir = app_dir or others["machine"].root / "srv/app"
-        if app and not app_dir.is_dir():
-            raise click.UsageError(f"{app_dir} is no folder; name that of {app} with --app-dir")
-        services = {"app": app, "app_dir": app_dir.absolute(), "space": space, "backup": backup}
-        return command(*args, services={**services, "has_console": _has_console()}, **others)
-
-    return run
-
-
 @click.group(name="server")
 def server() -> None:
     """Prepare a machine for production, and connect programs to it.
@@ -89,6 +41,9 @@ def server() -> None:
     Example:
         coord server set-up --host 10.0.0.1 --dry-run
     """
+
+
+server.add_command(connection)
 
 
 @server.command(name="set-up")
@@ -166,15 +121,6 @@ def start(machine: Machine, wanted: Server) -> bool:
     """Enable and start the services; return False if the machine has no systemd."""
     systemctl(machine, "daemon-reload")
     return all([systemctl(machine, "enable", "--now", unit) for unit in wanted.services])
-
-
-def _has_console() -> bool:
-    try:
-        check_installed()
-    except Misuse as error:
-        click.echo(f"coord: left out, since {error}", err=True)
-        return False
-    return True
 
 
 def _wanted(
@@ -329,67 +275,3 @@ def _next_steps(machine: Machine, wanted: Server) -> list[str]:
         "programs:       coord server connection app --out app.conn",
         *([f"console:        {console}"] if wanted.has_console else []),
     ]
-
-
-@server.command(name="connection")
-@click.argument("user", type=click.Choice(list(USERS)))
-@click.option(
-    "--out", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False),
-    help="Write a connection file that only you can read, instead of printing a URL.",
-)  # fmt: skip
-@click.option("--only-password", is_flag=True, help="Print the password, as for the console.")
-@write_out()
-@root_option
-def connection(
-    machine: Machine, user: str, out: Path | None, only_password: bool, form: Format
-) -> None:
-    """Print the one value that connects a program as USER, for its COORD_ENDPOINTS.
-
-    It has the addresses of all present members, the user's password, and the authority to trust.
-    Keep it as secret as a password.
-
-    \b
-    Example:
-        coord server connection app --out /srv/shop/app.conn
-    """
-    file = machine.connection(user)
-    if not file.exists():
-        raise Misuse(f"{file} is missing; run this on a machine of `coord server set-up`")
-    if out is not None and only_password:
-        raise click.UsageError("--out and --only-password are mutually exclusive")
-    url, password = read_connection(str(file)), machine.passwords()[user]
-    if only_password:
-        print_json({"password": password}) if form is Format.JSON else click.echo(password)
-        return
-    addresses = _client_addresses(file, url.addresses)
-    parts = (addresses, url.access["user"] or "", password, (machine.tls / "ca.crt").read_text())
-    if out is None:
-        print_json({"url": url_text(*parts)}) if form is Format.JSON else click.echo(
-            url_text(*parts)
-        )
-        return
-    path = out.resolve()
-    _save(machine, path, file_text(*parts))
-    print_json({"file": str(path)}) if form is Format.JSON else click.echo(
-        f"COORD_ENDPOINTS={path}"
-    )
-
-
-def _save(machine: Machine, path: Path, text: str) -> None:
-    """Write a connection file; one that is renewed stays readable for its program."""
-    before = path.stat() if path.exists() else None
-    if before and not path.is_file():
-        raise Misuse(f"{path} is no plain file; without --out, the connection is printed")
-    mode = before.st_mode & 0o660 if before else 0o600
-    writer.put(machine, Entry(path, "", text.encode(), mode, owner=""))
-    if before:
-        os.chown(path, before.st_uid, before.st_gid)
-
-
-def _client_addresses(file: Path, known: tuple[str, ...]) -> tuple[str, ...]:
-    try:
-        with coord.connect(str(file), timeout_ms=5_000) as client:
-            return tuple(each.client for each in client.status().members if each.client) or known
-    except Unavailable as error:
-        click.echo(f"coord: only the addresses in {file} are included: {error}", err=True)
-        return known

@@ -73,9 +73,10 @@ def stop(unit: str) -> None:
     if not is_running(pid):
         return
     process = os.pidfd_open(pid)
+    stop_s = float(dict(settings_of(unit)).get("TimeoutStopSec", STOP_S))
     for number in (signal.SIGTERM, signal.SIGKILL):
         signal.pidfd_send_signal(process, number)
-        if select.select([process], [], [], STOP_S)[0]:
+        if select.select([process], [], [], stop_s)[0]:
             return
 
 

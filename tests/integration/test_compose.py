@@ -62,7 +62,7 @@ class Containers:
 
     def start(self, name):
         service = self.services[name]
-        entry = service.get("entrypoint") or json.loads(re.search("ENTRYPOINT (.*)", IMAGE)[1])
+        entry = service.get("entrypoint") or json.loads(IMAGE.partition("ENTRYPOINT ")[2])
         variables = dict(re.findall(r"(?m)^ENV (\w+)=(.*)", IMAGE)) | service["environment"]
         with (self.host.root / f"{name}.log").open("ab") as log:
             process = subprocess.Popen(

@@ -37,11 +37,12 @@ class Reader:
     network = "127.0.0."
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.port, self.hosts = folder, free_base_port(1) + 11, []
+        self.folder, self.port = folder, free_base_port(1) + 11
+        self.hosts: list[Host] = []
         self.untyped = set(re.findall(r"(?m)^    ((?:coord|systemctl|export) .*)$", PAGE))
 
     def host(self, number: int) -> Host:
-        self.hosts.append(Host(self.folder / f"host{len(self.hosts)}"))
+        self.hosts.append(Host(self.folder / f"host{len(self.hosts)}-at-{number}"))
         return self.hosts[-1]
 
     def types(self, host: Host, line: str, *changes: tuple[str, str]) -> str:
@@ -51,7 +52,8 @@ class Reader:
             line = line.replace(old, new)
         line = re.sub(r"(?<=[ =])/(?=etc/|var/|mnt/)", f"{host.root}/", line)
         if line.startswith("export "):
-            host.variables.update([line.removeprefix("export ").split("=")])
+            name, _, value = line.removeprefix("export ").partition("=")
+            host.variables[name] = value
             return ""
         return host.run(f"{line} --port {self.port}" if "set-up" in line else line)
 
@@ -208,7 +210,7 @@ def test_what_the_timers_start_succeeds(server, unit):
 def test_the_console_has_tls_and_needs_a_log_in(server):
     pytest.importorskip("starlette")
     server.wait_for_log("coord-console", "console at https://")
-    page = re.search(r"https://[\d.:]+", (server.root / "coord-console.log").read_text())[0]
+    (page,) = re.findall(r"https://[\d.:]+", (server.root / "coord-console.log").read_text())
     trust = ssl.create_default_context(cafile=Machine(server.root).tls / "ca.crt")
     opener = urllib.request.build_opener(
         urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trust)
@@ -216,7 +218,7 @@ def test_the_console_has_tls_and_needs_a_log_in(server):
     with pytest.raises(urllib.error.HTTPError, match="401") as refused:
         opener.open(f"{page}/api/v1/jobs", timeout=60)
     refused.value.close()
-    with coord.connect(Machine(server.root).connection("console"), timeout=60) as client:
+    with coord.connect(str(Machine(server.root).connection("console")), timeout=60) as client:
         token = client.token(60_000)
     request = urllib.request.Request(
         f"{page}/api/v1/jobs", None, {"Authorization": f"Bearer {token}"}

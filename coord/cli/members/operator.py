@@ -14,9 +14,9 @@ import coord
 from coord.cli.access import access
 from coord.cli.arguments import SECONDS
 from coord.cli.connection import cluster_options
+from coord.cli.machine_options import root_option
 from coord.cli.member_access import access_to_members
 from coord.cli.members.local_member import LocalMember
-from coord.cli.server import root_option
 from coord.client.connection import Connection
 from coord.client.credentials import Access
 from coord.client.settings import endpoints_from, names_cluster

@@ -11,7 +11,7 @@ from coord.auth.places import STAMP, password_key, user_key
 from coord.auth.records import Access, Permission, verifiers
 from coord.auth.tokens import Token, parse
 from coord.client.credentials import Credentials
-from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
+from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.frames import Hello, LoggedIn, LogInProof, ReadFrame, WatchCreate, WriteFrame
 from coord.protocol.requests import DeleteRange, Put, PutReply, Range, RangeReply, TxnReply
 from coord.simulation.cluster.harness.client_script import Answer, Bench, puts
@@ -187,7 +187,7 @@ def test_a_request_whose_time_ends_during_the_log_in_is_not_refused() -> None:
     for _, frame in talk.bench.wire.take():
         talk._take(talk.node.ask_from(talk.route, frame))
     talk.bench.pass_ms(200)
-    assert answer.error.code is ErrorCode.TIMED_OUT
+    assert isinstance(answer.error, Unavailable)
     assert "log-in has not finished" in str(answer.error)
 
 

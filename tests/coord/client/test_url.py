@@ -3,6 +3,7 @@
 import ssl
 import sys
 from datetime import UTC, datetime
+from typing import cast
 
 import click
 import pytest
@@ -13,7 +14,7 @@ from coord.certificates.issuer import make_authority
 from coord.cli.access import access
 from coord.cli.connection import cluster_options
 from coord.client.connection import Connection, unpacked
-from coord.client.credentials import credentials_from
+from coord.client.credentials import Access, credentials_from
 from coord.client.settings import endpoints_from
 from coord.client.url import file_text, read_connection, url_text
 from coord.errors import Misuse
@@ -39,7 +40,9 @@ def file(tmp_path, authorities):
 
 
 def log_in(value, variables=(), **given):
-    found = credentials_from(unpacked(value, given, dict(variables))[1], dict(variables))
+    found = credentials_from(
+        unpacked(value, cast(Access, given), dict(variables))[1], dict(variables)
+    )
     return found.user, found.password
 
 

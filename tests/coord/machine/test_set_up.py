@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.certificates.certificate import Kind, read_certificate
+from coord.cli.jobs.worker_start import start
 from coord.cli.main import main
 from coord.cli.settings_file import read_settings
 from coord.client.url import read_connection
@@ -29,7 +30,7 @@ def machine(tmp_path, monkeypatch):
         (folder / "identity").write_text(name)
 
     monkeypatch.setattr("coord.cli.server.add_users", add_users)
-    monkeypatch.setattr("coord.cli.server.check_installed", lambda: None)
+    monkeypatch.setattr("coord.cli.machine_options.check_installed", lambda: None)
     (tmp_path / "srv/app").mkdir(parents=True)
     return Machine(tmp_path)
 
@@ -184,7 +185,9 @@ def test_a_real_machine_gets_its_accounts_and_owners(machine, first, monkeypatch
 
 def test_a_renewed_connection_file_stays_readable_for_its_program(machine, first, monkeypatch):
     set_up(machine, *first)
-    monkeypatch.setattr("coord.cli.server._client_addresses", lambda *_: ("tls://n2:7412",))
+    monkeypatch.setattr(
+        "coord.cli.server_connection._client_addresses", lambda *_: ("tls://n2:7412",)
+    )
     out = machine.root / "app.conn"
 
     def write(path):
@@ -214,8 +217,11 @@ def test_the_worker_has_time_for_its_jobs_and_stops_before_the_member(machine, f
     set_up(machine, *first, "-A", "shop")
     lines = (machine.units / "coord-worker@.service").read_text().splitlines()
     unit = dict(line.split("=", 1) for line in lines if "=" in line)
-    start = main.get_command(None, "worker").commands["start"]
-    default = {each.name: each.default for each in start.params}
+    default = {
+        each.name: float(str(each.default))
+        for each in start.params
+        if each.name in ("cleanup_s", "ttl_ms")
+    }
     grace = read_settings(str(machine.etc / "worker-app.toml"), "worker")["grace"]
     assert int(unit["TimeoutStopSec"]) > grace + 2 * default["cleanup_s"] + default["ttl_ms"]
     assert (unit["KillMode"], unit["After"].split()[-1]) == ("mixed", "coord@n1.service")
