@@ -160,7 +160,10 @@ async def _show_and_apply(
         if plan.changes and not dry_run:
             confirm(f"create {created} and change {changed} schedules", yes)
             by, why, progress = signed["by"], signed["why"], _reporter("saved")
-            action = (await store.apply_plan(plan, by=by, why=why, progress=progress)).id
+            result = await store.apply_plan(plan, by=by, why=why, progress=progress)
+            action, known = result.id, _warnings(plan)
+            for warning in sorted({*result.warnings} - {*known}):  # a run may have come in between
+                click.echo(f"warning: {warning}", err=True)
     finally:
         if form is Format.JSON:
             shown = ("changes", "bad_rows", "unchanged", "warnings")
@@ -184,11 +187,14 @@ def _print(plan: ChangePlan, form: Format) -> None:
         for cell in each.cells:
             before = "" if each.is_new else f"{cell.before!r} -> "
             click.echo(f"  {cell.column}: {before}{cell.after!r}")
-    of_rows = (f"{each.name}: {text}" for each in plan.changes for text in each.warnings)
-    for warning in (*plan.warnings, *of_rows):
+    for warning in _warnings(plan):
         click.echo(f"warning: {warning}", err=True)
     for bad in plan.bad_rows:
         click.echo(str(bad), err=True)
+
+
+def _warnings(plan: ChangePlan) -> list[str]:
+    return [*plan.warnings, *(f"{it.name}: {text}" for it in plan.changes for text in it.warnings)]
 
 
 def _reporter(verb: str) -> Progress:

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import Misuse
-from coord.workers import App, Calendar, Cron, Every, Kit, Once, Pipeline, Stage, listed
+from coord.workers import App, Calendar, Cron, Encryption, Every, Kit, Once, Pipeline, Stage, listed
 from coord.workers.errors import ScheduleChanged
 from coord.workers.schedules.sheets import cells, encodings
 from coord.workers.schedules.sheets.csv_file import cell_text, text_cell, write_table
@@ -241,6 +241,22 @@ def test_an_import_shows_its_changes_keeps_the_rest_and_ends_no_pause(kit):
     assert stored(kit, "a").job.args["text"] == "9.99"
 
 
+def test_encrypted_arguments_are_stored_so_and_never_shown():
+    app, sent = App(codecs=[Encryption({1: bytes(32)})]), []
+    app.job(name="push")(lambda text, audience: sent.append((text, audience)))
+    file = "name,job,days,time,args.text,args.audience\na,push,daily,9:00,private,members\n"
+    with Kit(app, start=START) as kit:
+        imported(kit, file)
+        assert "private" not in repr((stored(kit, "a"), kit.schedules.export_csv()))
+        for again in (file.encode(), kit.schedules.export_csv()):
+            assert kit.schedules.plan_import(again).unchanged == 1
+        plan = kit.schedules.plan_edit(["a"], {"args.text": "other"})
+        assert [each.column for each in plan.changes[0].cells] == ["args.text"]
+        kit.schedules.apply_plan(plan)
+        kit.advance(days=1)
+    assert sent == [("other", "members")]
+
+
 def test_a_plan_is_refused_if_one_of_its_schedules_has_changed(kit):
     imported(kit, HEAD + "a,push,daily,9:00,old\nb,push,daily,9:00,old\n")
     plan = kit.schedules.plan_edit(["a", "b"], replace=("old", "new"))
@@ -267,7 +283,9 @@ def test_a_new_time_keeps_the_days_and_makes_no_other_rule_daily(kit):
 def test_a_move_within_the_day_warns_and_can_leave_out_the_second_run(kit):
     imported(kit, HEAD + "a,push,daily,9:00,Hi\n")
     kit.advance(hours=10)
-    assert "runs again" in kit.schedules.plan_edit(["a"], {"time": "18:00"}).changes[0].warnings[0]
+    (change,) = kit.schedules.plan_edit(["a"], {"time": "18:00"}).changes
+    assert change.repeats
+    assert "runs again" in change.warnings[0]
     kit.schedules.apply_plan(kit.schedules.plan_edit(["a"], {"time": "18:00"}, next_period=True))
     kit.advance(hours=13)
     assert kit.sent == ["Hi"]

@@ -175,9 +175,3 @@ export function reported(label, answer) {
   );
   return answer;
 }
-
-/** Ask until when to pause; return the time as the API takes it, or null. `where` names its zone. */
-export async function askUntil(subject, where) {
-  const field = timeField(`Due again from this time on, in ${where}`, "until");
-  return (await askToConfirm(`Pause ${subject} until when?`, "Pause until then", field))?.until ?? null;
-}

@@ -121,7 +121,11 @@ export function previewDetails(preview, { isUntil = false, stops = false, maySto
 
 /** The runs that have not ended. */
 export function unendedRuns({ unended, unended_count: count }, isStopping = true) {
-  if (!count) return isStopping && h("p", { class: "quiet" }, "No run is under way at the moment, but jobs that earlier runs have spawned may be.");
+  if (!count)
+    return (
+      isStopping &&
+      h("p", { class: "quiet" }, "No run is under way at the moment, but jobs that earlier runs have spawned may be.")
+    );
   const run = (each) => [
     each.name && [h("bdi", null, each.title || each.name), ", "],
     `${each.due_text} `,

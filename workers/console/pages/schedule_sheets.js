@@ -130,6 +130,9 @@ async function preview(kind, bodyOf, draw) {
   try {
     work.body = await bodyOf();
     work.preview = await send(work, `${PATH}/${kind}/preview`, work.body, draw);
+    // As in the edit of one schedule, nothing is sent twice unless one clears the box.
+    if (current === work && !("next_period" in work.body) && work.preview.changes.some((each) => each.repeats))
+      return preview(kind, async () => ({ ...work.body, next_period: true }), draw);
   } catch (error) {
     work.error = error.message;
   }
@@ -270,7 +273,6 @@ function applyForm(work, draw) {
   const onchange = ({ target }) =>
     preview(work.kind, async () => ({ ...work.body, next_period: target.checked }), draw);
   const first = Math.min(...changes.map((each) => each.next_unix_ms ?? Infinity));
-  const isRepeating = changes.some((each) => each.warnings.some((text) => text.includes("runs again")));
   return [
     h(
       "p",
@@ -278,12 +280,12 @@ function applyForm(work, draw) {
       first < Infinity ? `The first of them is next due at ${formatTime(first)} in ${zone}. ` : "None of them is due. ",
       "Paused schedules stay paused, and runs that have started keep their old text.",
     ),
-    (isRepeating || work.body.next_period) &&
+    "next_period" in work.body &&
       h(
         "label",
         { class: "choice" },
         h("input", { type: "checkbox", checked: work.body.next_period, onchange }),
-        "Leave out the runs that would be sent a second time",
+        "Some have run already today, or in this week or month: do not send them a second time",
       ),
     h(
       "form",

@@ -62,6 +62,7 @@ class RowChange:
         cells: what differs.
         next_unix_ms: its next due time afterwards; None if it is paused or has none.
         warnings: what it would send, or not send, against the likely intention.
+        repeats: whether it would run again in a period that has had its run; see `next_period`.
     """
 
     row: int
@@ -71,6 +72,7 @@ class RowChange:
     cells: tuple[CellChange, ...]
     next_unix_ms: int | None
     warnings: tuple[str, ...]
+    repeats: bool
 
 
 @frozen
@@ -218,7 +220,7 @@ class SheetPlanner:
         is_lost = is_lossy and any("??" in it.after and "??" not in it.before for it in cells)
         due = None if new.paused else next_due(new.rule, self.now_unix_ms)
         warnings = (*plan.warnings, _LOST) if is_lost else plan.warnings
-        return RowChange(row, plan.name, new.title, old is None, cells, due, warnings)
+        return RowChange(row, plan.name, new.title, old is None, cells, due, warnings, plan.repeats)
 
 
 def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
