@@ -3,7 +3,7 @@
 import tempfile
 from pathlib import Path
 
-from tests.docs.pages import ROOT
+from tests.docs.pages import GUIDE, ROOT
 from tests.docs.terminal import terminal
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.gallery import addresses, shop_in_browser
@@ -39,9 +39,9 @@ def take_shop() -> None:
                 save(page, image, height)
 
 
-def take(tutorial: str, image: str, path: str, awaited: str, height: int) -> None:
-    """Follow a tutorial, and save a page once it shows a text; the shell expands `path`."""
-    steps, _ = (ROOT / "docs" / "tutorials" / tutorial).read_text().split(f"(../images/{image})")
+def take(chapter: str, image: str, path: str, awaited: str, height: int) -> None:
+    """Follow a chapter, and save a page once it shows a text; the shell expands `path`."""
+    steps, _ = (GUIDE / chapter).read_text().split(f"(../images/{image})")
     with tempfile.TemporaryDirectory() as home, terminal(Path(home)) as shell:
         shell.follow(steps)
         with chromium(Path(home)) as page:
@@ -52,5 +52,5 @@ def take(tutorial: str, image: str, path: str, awaited: str, height: int) -> Non
 
 if __name__ == "__main__":
     take_shop()
-    take("jobs.md", "console-job.png", "/jobs/$JOB", "ship", height=960)
-    take("pipeline.md", "console-pipeline.png", "/pipelines/$RUN", "1 of 2", height=800)
+    take("durable-functions.md", "console-job.png", "/jobs/$JOB", "ship", height=960)
+    take("pipelines.md", "console-pipeline.png", "/pipelines/$RUN", "1 of 2", height=800)
