@@ -8,7 +8,9 @@ import attrs
 
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = ROOT / "docs/guide"
-CHAPTERS = [GUIDE / f"{name}.md" for name in ("jobs", "pipelines", "durable-functions")]
+CHAPTERS = [
+    GUIDE / f"{name}.md" for name in ("jobs", "schedules", "pipelines", "durable-functions")
+]
 """The chapters in which the reader writes and runs an application."""
 TUTORIALS = [ROOT / "README.md", ROOT / "docs/recipes/tutorial.md", *CHAPTERS, GUIDE / "testing.md"]
 _EXCERPT = re.compile(r"^<!-- from (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)

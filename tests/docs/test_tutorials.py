@@ -5,7 +5,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.docs.pages import CHAPTERS, GUIDE, TUTORIALS
+from tests.docs.pages import CHAPTERS, GUIDE, ROOT, TUTORIALS
 from tests.docs.terminal import terminal
 
 pytestmark = pytest.mark.integration
@@ -17,6 +17,8 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
     with terminal(tmp_path) as shell:
         if page.parent == GUIDE:
             shell.follow((GUIDE / "README.md").read_text())
+        if page.stem == "schedules":
+            shell.run(f"cp '{ROOT}'/examples/push_service/pushes.* .")
         if page.stem == "testing":
             for chapter in CHAPTERS:
                 shell.save_files(chapter.read_text())
