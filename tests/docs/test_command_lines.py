@@ -45,7 +45,8 @@ PAGES = {
 }
 for words, command in commands():  # the examples in the help belong to the command's page
     for example in re.findall(r"(?s)\x08\n(.*?)(?:\n\n|\Z)", command.help or ""):
-        PAGES[f"docs/commands/{words.split()[0]}.md"] += f"\n```\n{example}\n```\n"
+        name = f"docs/commands/{words.split()[0]}.md"
+        PAGES[name] = f"{PAGES.get(name, '')}\n```\n{example}\n```\n"
 LINES = {name: on_page for name, text in PAGES.items() if (on_page := command_lines(text))}
 
 
