@@ -89,7 +89,8 @@ def page(name, lines, shop, tmp_path, monkeypatch) -> Iterator[Snippets]:
 
 @pytest.mark.parametrize("name", LINES)
 def test_every_line_is_a_valid_command(name, monkeypatch):
-    monkeypatch.setattr(click.Path, "convert", lambda _, path, *rest: path)  # it need not exist
+    for kind in (click.Path, click.File):
+        monkeypatch.setattr(kind, "convert", lambda _, path, *rest: path)  # it need not exist
     for line in LINES[name]:
         parse(line)
 

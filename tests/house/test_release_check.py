@@ -90,13 +90,13 @@ def test_after_a_commit_only_the_parts_that_it_can_affect_run_again(checkout):
     parts = [noting("all"), noting("code", unaffected_by=("docs/*",))]
     checkout.check(parts)
     first = checkout.commit
-    checkout.shell(f"mkdir -p docs/ü; echo text > docs/ü/page.md; git add .; {COMMIT}")
+    checkout.shell(f"mkdir -p docs/ü; echo text > docs/ü/page; git add .; {COMMIT}")
     assert checkout.check(parts, "--table") == (3, [])
-    assert f"docs/ü/page.md has changed since {first}" in checkout.table
+    assert f"docs/ü/page has changed since {first}" in checkout.table
     assert checkout.check(parts) == (0, ["all"])
     assert re.findall(r"0:\d\d  (\w+)", checkout.table) == [checkout.commit, first]
     # Every commit since a run counts, and both names of a moved file.
-    checkout.shell(f"git mv docs/ü/page.md code.py; {COMMIT}; {COMMIT}")
+    checkout.shell(f"git mv docs/ü/page code.py; {COMMIT}; {COMMIT}")
     assert checkout.check(parts) == (0, ["all", "code"])
     checkout.shell(f"git mv code.py docs/code.py; {COMMIT}")
     assert checkout.check(parts) == (0, ["all", "code"])
@@ -120,7 +120,7 @@ def test_source_tools_and_unknown_files_affect_every_part():
     for path in ("coord/wal/log.py", "workers/a.md", "Makefile", "pyproject.toml", ".ci/x", "new"):
         assert len(affected(path)) == len(SCRIPT["PARTS"]), path
     always = {"install-wheel", "install-git", "check", "test-all"}
-    assert affected("docs/guides/jobs.md") == always
+    assert affected("docs/guide/jobs.md") == always
     with_tests = always | {"old-data", "upgrade", "test-web", "test-chart"}
     assert affected("tests/conftest.py") == affected("docs/public.txt") == with_tests
 
