@@ -113,7 +113,7 @@ def connection_value(given: object, environment: Mapping[str, str]) -> str:
     if isinstance(given, list | tuple) and all(isinstance(part, str) for part in given):
         given = ",".join(given)
     if isinstance(given, os.PathLike):
-        return os.path.abspath(given)
+        return str(Path(given).absolute())
     text = given.strip() if isinstance(given, str) else ""
     is_file = text.startswith(("/", "./", "../", "~/")) or text.endswith(".conn")
     is_url = text.lower().startswith(("coord://", "coords://"))

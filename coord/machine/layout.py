@@ -28,11 +28,15 @@ PAGE = "page"
 """The connection of the console's process, which has no user: people log in on the page."""
 
 
+def _absolute(path: Path | str) -> Path:
+    return Path(path).absolute()
+
+
 @attrs.frozen
 class Machine:
     """The paths of a machine, under a folder that stands for `/`."""
 
-    root: Path = attrs.field(default=Path("/"), converter=lambda path: Path(path).absolute())
+    root: Path = attrs.field(default=Path("/"), converter=_absolute)
 
     @property
     def is_real(self) -> bool:

@@ -85,7 +85,7 @@ class Host:
         return (done.stderr if fails else done.stdout).strip()
 
     def python(self, code: str, **variables: str) -> str:
-        return self.run(shlex.join([sys.executable, "-c", code]), **variables)
+        return self.run(shlex.join([sys.executable, "-c", code]), fails=False, **variables)
 
     def logs(self) -> str:
         return "".join(f"\n{file.name}:\n{file.read_text()}" for file in self.root.glob("*.log"))
