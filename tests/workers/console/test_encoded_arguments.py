@@ -28,7 +28,7 @@ def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, t
         page.wait_for("dialog td.after", "everybody")
         assert not page.shows("dialog", "s3same")
         page.click("dialog button", "Save")
-        page.wait_for(".history", "job.args.api_key: '(hidden)' -> '(hidden)'")
+        page.wait_for(".history", "Api key: (hidden) → (hidden)")
         assert not page.shows(".history", "dry_run")
         saved = served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).find("s"))
         stored = app.codecs.decode_args("announce", saved.schedule.job.args)

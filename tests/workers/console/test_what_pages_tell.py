@@ -43,7 +43,7 @@ def test_an_edit_keeps_due_times_and_large_ids_and_shows_no_secret(shop, page):
     page.open(f"{shop.address}/schedules/s")
     page.type("[name='args.title']", "new")
     page.confirm("form button", "Save")
-    page.wait_for(".history", "'old' -> 'new'")
+    page.wait_for(".history", "old → new")
     assert "s3same" not in page.run("return document.body.innerHTML")
     saved = schedules(shop, lambda store: store.find("s")).schedule
     assert (saved.rule, saved.job.args) == (rule, args | {"title": "new"})
