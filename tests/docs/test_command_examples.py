@@ -129,6 +129,15 @@ def test_examples_run_on_a_waiting_job(line, kit, shell):
     shell(line, job=shell(f"{submit} --delay 60" if "wake" in line else submit))
 
 
+@examples("acknowledge")
+def test_examples_run_on_problems(line, kit, shop, shell):
+    shop.broken.enqueue()
+    shell("schedule set report --cron @daily --job send to=ann")
+    kit.store.site.timer.advance(2 * 86_400_000)
+    shell.work = lambda: None
+    assert "acknowledged: " in shell(line)
+
+
 @examples("pipeline")
 def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
     shop.nightly = Pipeline("nightly", (Stage("load", listed(shop.publish.call())),))

@@ -13,8 +13,8 @@ import msgspec
 from coord.diagnostics.finding import Finding, Severity
 from coord.errors import Refused
 from coord.workers.console.console import Console
-from coord.workers.console.offers import Offer as Offer
 from coord.workers.console.offers import (
+    Offer,
     approval,
     backfill_offers,
     jobs_text,

@@ -6,7 +6,7 @@ import msgspec
 from starlette.requests import Request
 
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.needs import Offer
+from coord.workers.console.offers import Offer
 from coord.workers.console.operation import (
     After,
     operation,
@@ -19,10 +19,11 @@ PAGE_RECORDS = 100
 MARKS_MAX = 200
 _RECORD = {each.name: each.type for each in msgspec.structs.fields(Activity)}
 _OPPOSITES = {
-    ("queue", "pause"): "resume",
-    ("queue", "resume"): "pause",
-    ("gate", "open"): "shut",
+    ("queue", "pause"): ("resume", "paused", "active", "Its waiting jobs then start."),
+    ("queue", "resume"): ("pause", "active", "paused", "Jobs that have started go on."),
+    ("gate", "open"): ("shut", "opened by hand", "shut", "Jobs that have started go on."),
 }
+"""For each change: the action that undoes it, the states before and after that, and its effect."""
 
 
 @operation(
@@ -79,13 +80,17 @@ async def _undo(console: Console, record: Activity) -> Offer | None:
     if (record.kind, record.action) == ("gate", "signal"):
         signal = record.detail.partition("; ")[0]
         body = {"signal": signal, "withdraw": True}
-        return Offer("Withdraw", f"{path}/signal", body, f"Withdraw {signal} from {subject}?")
+        question, changes = f"Withdraw {signal} from {subject}?", ((signal, "approved", "missing"),)
+        effect = "Jobs that the gate has released already go on."
+        return Offer("Withdraw", f"{path}/signal", body, question, changes, effect)
     if record.action_id:
         return await _undo_action(console, record)
     if record.kind == "schedule" and record.action in ("set", "pause", "resume", "remove"):
         return await _undo_edit(console, record, path)
     if opposite := _OPPOSITES.get((record.kind, record.action)):
-        return Offer("Undo", f"{path}/{opposite}", question=f"{opposite.title()} {subject}?")
+        action, before, after, effect = opposite
+        question, changes = f"{action.title()} {subject}?", ((subject, before, after),)
+        return Offer("Undo", f"{path}/{action}", {}, question, changes, effect)
     return None
 
 

@@ -2,9 +2,10 @@
 
 import { get } from "./api.js";
 import { formValues, h } from "./dom.js";
-import { absoluteTime, actionButton, emptyText, link, pageHeader, table } from "./components.js";
+import { absoluteTime, emptyText, link, pageHeader, table } from "./components.js";
 import { formatNumber } from "./format.js";
 import { icon } from "./icons.js";
+import { offerButton } from "./questions.js";
 import { undoOfferButton } from "./schedule_undo.js";
 
 const WITH_ICONS = ["job", "queue", "schedule", "gate", "pipeline", "worker"];
@@ -46,7 +47,10 @@ export function view({ records, after }, { query }, { go, refresh }) {
 
 export function activityTable(records, refresh) {
   const subject = ({ kind, names: [name], count }) => [
-    link(WITHOUT_PAGES[kind] ?? `/${kind}s/${encodeURIComponent(name)}`, `${kind} ${name}`),
+    link(
+      WITHOUT_PAGES[kind] ?? (WITH_ICONS.includes(kind) ? `/${kind}s/${encodeURIComponent(name)}` : "/"),
+      `${kind} ${name}`,
+    ),
     count > 1 ? ` and ${formatNumber(count - 1)} more` : "",
   ];
   return table(
@@ -69,10 +73,7 @@ export function activityTable(records, refresh) {
       [
         "",
         ({ undo, kind, names }) =>
-          undo &&
-          (kind === "schedule"
-            ? undoOfferButton(undo, names[0], refresh)
-            : actionButton(undo.label, undo.path, undo.body, { question: undo.question, onDone: refresh })),
+          undo && (kind === "schedule" ? undoOfferButton(undo, names[0], refresh) : offerButton(undo, refresh)),
         "acts",
       ],
     ],
