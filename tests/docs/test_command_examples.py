@@ -133,7 +133,7 @@ def test_examples_run_on_a_waiting_job(line, kit, shell):
 def test_examples_run_on_problems(line, kit, shop, shell):
     shop.broken.enqueue()
     shell("schedule set report --cron @daily --job send to=ann")
-    kit.store.site.timer.advance(2 * 86_400_000)
+    kit._world.timer.advance(2 * 86_400_000)
     shell.work = lambda: None
     assert "acknowledged: " in shell(line)
 

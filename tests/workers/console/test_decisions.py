@@ -40,7 +40,7 @@ async def miss(jobs, name):
     await store.set(
         Schedule(name, Job("send", {"to": "all", "subject": "Half price"}), YEARLY, "mail")
     )
-    missed = Interval(previous_due(YEARLY, now), Cause.DUE)
+    missed = Interval(previous_due(YEARLY, now) or 0, Cause.DUE)
     await jobs.client.put(store.places.state(name), encode(ScheduleState(now, missed=1)))
     await jobs.client.put(store.places.missed_due(name), encode(missed))
     return missed.due_unix_ms

@@ -61,6 +61,7 @@ def log_in(browser: Browser, user: str) -> None:
 
 def test_without_a_log_in_all_requests_are_refused(browser: Browser) -> None:
     assert "log-in" in browser.get("/api/overview", 401)["error"]
+    assert "log-in" in browser.get("/api/v1/members", 401)["error"]
     assert browser.get("/api/jobs/mail:5000000000000012a0000/log", 401)["error"]
     assert browser.post("/api/queues/mail/pause", 401)["outcome"] == "not done"
     for action in ("retry", "cancel", "delete", "wake"):
@@ -98,6 +99,10 @@ def test_a_role_for_some_schedules_changes_only_those(
             browser.post(f"{at}/{action}")
     for name in ("letters", "push", "billing"):
         browser.post(f"/api/schedules/{name}/set", 403, job="report", cron="@daily")
+    for about, status in (("schedule letter", 200), ("schedule letters", 403), ("queue a", 403)):
+        seen = [{"about": about, "problem": "missed", "extent": [1, 0]}]
+        for action in ("acknowledge", "withdraw"):
+            browser.post(f"/api/v1/problems/{action}", status, problems=seen)
     assert "letter" in str(browser.get("/api/activity?text=mia+remove"))
 
 

@@ -3,6 +3,7 @@
 import asyncio
 from datetime import timedelta
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -68,7 +69,7 @@ class Shop:
         needs = await find_needs(Console.of(self.store), overview)
         shown = [each for each in needs if each.severity in ("error", "warning")]
         assert {(seen.about, seen.problem) for each in shown for seen in each.problems} == named
-        series = METRIC.read(await count_jobs(self.store))
+        series: Any = METRIC.read(await count_jobs(self.store))
         assert {(f"{kind} {name}", word) for kind, name, word, _ in series} == named
         self.offers = {offer.label: offer for each in shown for offer in each.offers}
         return found
@@ -86,8 +87,9 @@ def in_shop(test):
             sent.append(1 / (not is_broken))
 
         async with AsyncKit(app, start="2026-01-07T08:00") as kit:
-            await on_the_roll(kit.store.client, entry("w", "push"))
-            await test(Shop(kit, sent))
+            shop = Shop(kit, sent)
+            await on_the_roll(shop.store.client, entry("w", "push"))
+            await test(shop)
 
     return lambda: asyncio.run(within())
 
