@@ -1,7 +1,6 @@
 """Acknowledging, opening for one batch, repairs, logs and the search, in a real browser."""
 
 from datetime import UTC, datetime
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -30,10 +29,6 @@ pytestmark = [*IN_BROWSER, pytest.mark.long]
 YEARLY = Cron("0 9 1 1 *")
 
 
-def look(page, name):
-    page.picture(Path(f"/tmp/h_shots/{name}.png"))
-
-
 async def miss(jobs, name):
     """Store a push that has missed its last due time."""
     store, now = ScheduleStore(jobs.client, jobs.places), jobs.site.timer.now_unix_ms()
@@ -51,19 +46,15 @@ def test_missed_pushes_are_acknowledged_together_and_one_is_made_up(served, page
         served.do(lambda jobs: miss(jobs, name))  # noqa: B023 - used at once
     page.open(served.address)
     page.click("summary", "2 schedules")
-    look(page, "needs")
     page.click("button", "Acknowledge all 2")
     page.type("dialog [name=reason]", "the sale is over")
-    look(page, "ack")
     page.click("dialog button", "Acknowledge all 2")
     page.click("summary", "2 acknowledged")
     page.click(".known summary", "2 schedules")
     page.wait_for(".known .need", "the sale is over")
-    look(page, "known")
     page.confirm(".known .need button", "Take back")
     page.click("section > .needs button", "Run it late")
     page.wait_for("dialog tr", "Half price")
-    look(page, "late")
     page.click("dialog button", "Run it late")
     page.until("!document.querySelector('section > .needs')?.innerText.includes('did not take')")
     assert served.do(lambda jobs: jobs.counts("mail"))[State.READY] == 1
@@ -79,7 +70,6 @@ def test_open_by_hand_releases_one_batch_unless_one_chooses_otherwise(served, pa
     page.open(f"{served.address}/gates/truck")
     page.click("button", "Open by hand")
     page.wait_for("dialog", "wait for its conditions again")
-    look(page, "gate")
     page.click("dialog button", "Open by hand")
     page.wait_for("button", "Shut")
     state = gates(lambda store: store.explain("truck")).state
@@ -118,7 +108,6 @@ def test_the_question_about_suspended_jobs_shows_both_amounts(served, page):
         page.click("button", "Follow the code")
         page.wait_for("dialog tr", "Cents of pay#1\t1000\t1190")
         assert not page.shows("dialog", "ann")
-        look(page, "suspended-" + path[:3])
     page.wait_for("h1 .badge", "suspended")
 
 
@@ -132,11 +121,10 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
         )
         return await PipelineStore(jobs.client, jobs.places).start(Pipeline("orders", stages))
 
-    def decide(label, name):
+    def decide(label):
         page.click("button", label)
         page.click("dialog button", label)  # not without a reason
         page.type("dialog [name=reason]", "settled by phone")
-        look(page, name)
         page.click("dialog button", label)
         page.wait_for("#message", "done for")
 
@@ -144,15 +132,14 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
     with running_worker(served.endpoints, served.space):
         page.open(f"{served.address}/pipelines/{pipeline}")
         page.wait_for("h1 .badge", "failed")
-        look(page, "pipeline")
-        decide("Give up", "giveup")
+        decide("Give up")
         page.wait_for("h3", "tell")
-        decide("Mark as done", "markstage")
+        decide("Mark as done")
         page.wait_for("h1 .badge", "done")
     due = datetime.fromtimestamp(served.do(lambda jobs: miss(jobs, "morning")) / 1000, UTC)
     page.open(f"{served.address}/schedules/morning")
     page.choose("[name=first]", f"{due:%Y-%m-%d}")
-    decide("Mark as done", "markday")
+    decide("Mark as done")
     (run,) = served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).runs("morning"))
     assert (run.state, "settled by phone" in run.error) == ("done", True)
 
@@ -164,7 +151,6 @@ def test_a_log_is_searched_and_downloaded_and_keeps_selected_text(served, page):
     page.click("summary", "Log")
     page.type(".log input", "LINE 499")
     page.wait_for(".log small", "11 of 5,000 lines")
-    look(page, "log")
     page.type(".log input", "7 (a.")
     page.wait_for(".log small", "500 of")
     page.run("URL.createObjectURL = (blob) => (window.saved = blob) && '#'")
@@ -200,7 +186,6 @@ def test_a_key_leads_to_the_search_of_everything(served, page):
     page.press("/")
     page.press("price\n")
     page.wait_for("h1", "Search for “price”")
-    look(page, "search")
     links = page.run("return [...document.querySelectorAll('.found a')].map((a) => a.innerText)")
     assert links == ["morning", "send", "prices", "price-check"]
     assert page.complaints() == []
