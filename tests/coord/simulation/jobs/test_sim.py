@@ -184,7 +184,7 @@ async def _never(*_: object) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200)  # few seeds lose a claim just after an enqueue
+@pytest.mark.timeout(2400)  # about one seed in thirty loses a claim just after an enqueue
 @pytest.mark.parametrize(
     ("owner", "name", "mistake", "said"),
     [
@@ -202,5 +202,5 @@ def test_a_mistake_in_durable_functions_is_noticed(
     _cut_workers_off(monkeypatch)
     with monkeypatch.context() as planted:
         planted.setattr(owner, name, mistake)
-        found = _notices(said, "durable functions", 60)
+        found = _notices(said, "durable functions", 250)
     assert run_seed(found, ["durable functions"]).failure == ""
