@@ -122,7 +122,7 @@ def _install(way: str, source: Path, folder: Path, *more: str) -> Installed:
     """Install coord one way, with nothing fetched from anywhere."""
     what = f"git+file://{source}"
     if way != "git":
-        build = [sys.executable, "-m", "hatchling", "build", "-t", way, "-d", folder / "dist"]
+        build = [sys.executable, "-m", "hatchling", "build", "-t", way, "-d", str(folder / "dist")]
         subprocess.run(build, cwd=source, check=True, capture_output=True)
         (archive,) = (folder / "dist").iterdir()
         what = str(archive)
