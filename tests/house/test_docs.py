@@ -8,6 +8,7 @@ import pytest
 
 from coord import recipes
 from coord.cli.option_help import OlderOption, RenamedOption
+from coord.version import VERSION
 from coord.workers.jobs.states import TRANSITIONS
 from docs.site.commands import commands, help_sections, help_text
 
@@ -116,6 +117,24 @@ def test_every_link_to_a_heading_finds_it(project_files: list[str]) -> None:
         if ((page.parent / target).resolve() if target else page, anchor) not in headings
     ]
     assert dead == []
+
+
+def test_only_the_upgrade_pages_name_other_versions(project_files: list[str]) -> None:
+    major, minor, _ = VERSION.split(".")
+    earlier = "|".join(map(str, range(1, int(minor))))
+    # A figure says what it was measured with.
+    version = re.compile(
+        rf"(?<!Measured with coord )(?<![\w.]){major}\.(?:{earlier})\.\d\b(?!\.\d)"
+    )
+    assert version.search("since 0.1.0.")
+    named = [
+        f"{path}: {found}"
+        for path in project_files
+        if re.fullmatch(r"(README|ARCHITECTURE|SECURITY|(docs|examples)/.*)\.md", path)
+        and not re.fullmatch(r"docs/operations/(upgrading|earlier-upgrades)\.md", path)
+        for found in version.findall((ROOT / path).read_text())
+    ]
+    assert named == []
 
 
 def test_the_architecture_is_read_in_ten_minutes() -> None:
