@@ -128,7 +128,7 @@ function row(need, refresh) {
   const queue = new URLSearchParams({ queue: need.name });
   return h(
     "li",
-    { class: "need", "data-key": `${need.severity} ${need.kind} ${need.name}` },
+    { class: "need", "data-key": `${need.kind} ${need.name} ${need.severity}` },
     sign(need),
     h(
       "div",
