@@ -34,6 +34,6 @@ def test_an_empty_field_keeps_the_value_and_a_typed_one_replaces_it(endpoints, t
         stored = app.codecs.decode_args("announce", saved.schedule.job.args)
         assert stored == args | {"audience": "everybody", "api_key": "s3same"}
         page.click("button", "Run now")
-        page.wait_for("dialog", '"text":"(encoded)"')
+        page.wait_for("dialog td.after", "(encoded)")
         page.click("dialog button", "Run now")
         page.wait_for("pre", '"text": "(encoded)"')

@@ -15,7 +15,7 @@ def add(served, *names):
         args = {"title": "Tea week", "text": "Everything for 10 euros", "audience": "regulars"}
         for name in names:
             rule = Cron("0 9 1 1 *", "Europe/Berlin")
-            await store.set(Schedule(name, Job("push", args), rule, title=f"Offer {name}"))
+            await store.set(Schedule(name, Job("push", {**args}), rule, title=f"Offer {name}"))
 
     do(served, fill)
 

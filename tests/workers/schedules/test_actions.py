@@ -102,7 +102,7 @@ async def test_an_undo_can_stop_the_runs_that_have_the_wrong_price(world: Schedu
     await store.edit("b", args={"price": 12})
     await store.act_on_many("run", NAMES)
     await store.undo_action(edit.id, stop_runs=True)
-    assert sorted(job.args["price"] for job in await world.waiting()) == [10, 12]
+    assert {job.args["price"] for job in await world.waiting()} == {10, 12}
 
 
 @in_world

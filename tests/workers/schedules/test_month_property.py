@@ -9,6 +9,7 @@ import random
 from collections import Counter, defaultdict
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
@@ -31,12 +32,12 @@ class Month:
     def __init__(self, seed):
         self.random, self.now, self.app = random.Random(seed), START, App()
         self.is_down, self.by, self.texts = False, "", map("price {}".format, range(10**6))
-        self.sent = []
+        self.sent = list[tuple[str, int, str]]()
         self.promised = {}  # the text for each schedule and due time
         self.pauses = defaultdict(list)  # each as (action, selection, end)
         self.skips = defaultdict(list)  # each as (action, day)
         self.actions = []  # each as (id, what, the texts before, those after)
-        self.seen = Counter()
+        self.seen = Counter[str]()
 
         @self.app.job(name="push", max_attempts=1_000, backoff=RETRIES)
         async def push(ctx: Context, text: str) -> None:
@@ -112,7 +113,10 @@ class Month:
     # --- what people do ---
 
     def edit(self, name):
-        changes = [{"args": {"text": next(self.texts)}}, {"cron": f"0 {self.hour()} * * *"}]
+        changes: list[dict[str, Any]] = [
+            {"args": {"text": next(self.texts)}},
+            {"cron": f"0 {self.hour()} * * *"},
+        ]
         self.keeping_stops(lambda: self.store.edit(name, by=self.by, **self.random.choice(changes)))
 
     def hour(self):
@@ -278,7 +282,7 @@ def _day(unix_ms):
 @pytest.mark.long
 def test_what_is_sent_in_a_month_is_what_was_shown(caplog):
     caplog.set_level(logging.CRITICAL)
-    seen = sum(map(play, range(3)), Counter())
+    seen = sum(map(play, range(3)), Counter[str]())
     undone = [f"undo of {each}" for each in ("import", "pause", "resume", "skip", "remove")]
     wanted = ("planned", "paused", "skipped", "stopped run", "left paused", *undone)
     assert [each for each in wanted if not seen[each]] == []
