@@ -83,7 +83,7 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
 
 def _with_site_links(files: Files, path: str) -> str:
     """Return the Markdown of a page, with links that work from the root of the site."""
-    markdown = (ROOT / path).read_text()
+    markdown = files.src_uris[path].content_string
     return _LINK.sub(lambda link: files.src_uris[_resolve(path, link[0])].url, markdown)
 
 

@@ -25,7 +25,7 @@ ONLY_PARSED = {
     r"^docs/operations/backup.md": "its times are examples; tests/coord/backup runs the commands",
     r"^docs/operations/(cluster|recovery)": "tests/integration/test_operations.py runs its scripts",
     r": member (invite|join|start|restart|rejoin|restore|leave)": "tests/integration has machines",
-    r"^docs/guide/production.md: (diff|doctor)": "it needs a deployed application",
+    r"^docs/guide/production.md: doctor": "it needs a deployed application",
     r"^docs/guide/first-server.md": "tests/integration/test_first_server.py types its lines",
     r"^deploy/": "it needs Kubernetes",
     r"^benchmarks/|^docs/commands/bench": "it is a measurement",
