@@ -57,6 +57,7 @@ class ProblemStore:
         Raises:
             Misuse: a finding has no `problem`, the duration is not within a year, or the reason
                 has more than 500 characters. Nothing was done.
+            Refused: a worker of an earlier release is running. Nothing was done.
         """
         given_ms = None if duration is None else milliseconds("duration", duration)
         if given_ms is not None and not 0 < given_ms <= YEAR_MS:
@@ -66,6 +67,7 @@ class ProblemStore:
         if unnamed := [each.about for each in problems if not each.problem]:
             raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged, only mended")
         site, by = self._jobs.site, by or await user_of(self._jobs.client) or this_person()
+        await site.levels.require(2, "acknowledging a problem")
 
         async def storing(problem: Finding) -> TxnOp:
             for_ms = given_ms or (YEAR_MS if problem.problem in EVENTS else DAY_MS)

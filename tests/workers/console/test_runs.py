@@ -101,7 +101,7 @@ def test_the_grid_has_the_last_run_of_each_local_day(browser: Browser) -> None:
     until(lambda: cells() == [True, True, "cancelled"], "it is cancelled")
     browser.post(f"{AT}/run", due="2020-03-30", overlap=True)
     assert cells() == [True, True, "gate"]
-    for query in ("last=yesterday", "last=9999-12-31", "days=1000"):
+    for query in ("last=someday", "last=9999-12-31", "days=1000"):
         browser.get(f"{AT}/grid?{query}", 400)
 
 

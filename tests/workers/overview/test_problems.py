@@ -24,6 +24,7 @@ from coord.workers import (
     Signal,
     Waited,
 )
+from coord.workers.jobs.format_level import announcing
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS
@@ -89,6 +90,7 @@ def in_shop(test):
         async with AsyncKit(app, start="2026-01-07T08:00") as kit:
             shop = Shop(kit, sent)
             await on_the_roll(shop.store.client, entry("w", "push"))
+            await shop.store.client.txn(success=announcing(shop.store.places, "w", 0))
             await test(shop)
 
     return lambda: asyncio.run(within())
