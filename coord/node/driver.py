@@ -123,6 +123,7 @@ class Node:
         writes, streams = connections.writes, connections.streams
         applying = Applier(store, meta, consensus, writes, streams, connections.guard)
         replica = Replica(settings, storage, consensus, applying, clock, report)
+        connections.guard.is_behind = replica.lacks_user_changes
         group = Group(
             settings=settings,
             storage=storage,

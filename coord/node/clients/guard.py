@@ -58,6 +58,8 @@ class Guard:
         self.edition = 0
         """Increases when users or roles change, so that clients must be greeted again."""
         self.failed_log_ins = 0
+        self.is_behind: Callable[[], bool] = lambda: False
+        """Tells whether entries that are not applied yet may change the users."""
         self._clients = clients
         self._draw = draw
         self._stamped = 0  # the revision of the current users and roles
@@ -77,6 +79,11 @@ class Guard:
             if not self.policy.knows(identity):
                 del self._sessions[route]
         return True
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether log-ins may be required although this node does not know it yet."""
+        return not self.policy.is_on and self.is_behind()
 
     # --- who --------------------------------------------------------------------------------
 

@@ -41,7 +41,7 @@ from coord.protocol.frames import (
 )
 from coord.protocol.ids import NodeId, Revision, Term
 from coord.protocol.limits import FRAME_BYTES_MAX
-from coord.protocol.requests import ErrorReply, ReadOp
+from coord.protocol.requests import ErrorReply, ListMembers, ReadOp, Status
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Store
 from coord.transport.base import ClientListener
@@ -211,6 +211,8 @@ class Intake:
         deadline_ms = now_ms + self._settings.request_timeout_ms
         self.read_count += len(ops)
         read = WaitingRead(route, request, ops, deadline_ms)
+        if serializable and self._guard.is_in_doubt:  # so it is judged after catching up
+            serializable = all(isinstance(op, Status | ListMembers) for op in ops)
         if serializable:
             self._serve_read(read)
         elif self._reads.waiting_ops >= self._settings.reads_waiting_max:

@@ -21,6 +21,7 @@ from coord.node.settings import NodeSettings
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import WatchCanceled, WatchCreate, WatchCreated, WatchProgress
 from coord.protocol.ids import Revision
+from coord.protocol.requests import ErrorReply
 from coord.store.machine import Store
 from coord.store.watches import EventBatch, WatchIndex, WatchSpec
 from coord.transport.base import ClientListener, SendResult
@@ -105,6 +106,8 @@ class Streams:
     def create(self, route: bytes, wish: WatchCreate, store: Store, now_ms: float) -> None:
         """Start a watch, or refuse it with a WatchCanceled that has the reason."""
         wish, denied = self._guard.judge_watch(route, wish)
+        if self._guard.is_in_doubt:
+            denied = ErrorReply(int(ErrorCode.NO_LEADER), "this member is still catching up")
         if denied is not None:
             self._end(route, wish.watch)
             self._refuse(route, wish.watch, ErrorCode(denied.code), denied.detail)

@@ -2,6 +2,7 @@
 
 from sys import maxsize
 
+from coord.auth.places import STAMP
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
 from coord.node.peers import BUDGET_LEVEL, PARTS_LEVEL
@@ -13,6 +14,7 @@ from coord.node.state.packing_pace import PackingPace
 from coord.node.state.snapshotter import Snapshotter
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex
+from coord.raft.membership import all_nodes
 from coord.raft.messages import Compacted, SnapshotAvailable, SnapshotMeta
 from coord.wal.interfaces import SnapshotSaved, Storage
 
@@ -60,6 +62,8 @@ class Replica:
         self._packing = PackingPace(settings.packing)
         recovered = storage.recovered.entries
         self._replayed_index = recovered[-1].index if recovered else 0
+        unknown = () if applying.requires_log_ins else reversed(recovered)
+        self._users_index = next((each.index for each in unknown if STAMP in each.payload), 0)
         self._compact_mark = LogIndex(0)
         self._check_at_revision = 0
         self._operations = 0  # reads, events and writes until the last tick that looked
@@ -82,6 +86,15 @@ class Replica:
     def _holds_entries(self) -> bool:
         """A leader lets large writes wait. A follower that is slower must let the entries wait."""
         return self.is_making_room and not (self._consensus.leads or self.applying.is_loading)
+
+    def lacks_user_changes(self) -> bool:
+        """Whether it may not have applied the changes of users from before its start.
+
+        After a restart they are in its log. A new member finds them before its own addition.
+        """
+        applying, last = self.applying, self._consensus.core.last_index
+        is_new = self._settings.node not in all_nodes(applying.membership)
+        return is_new or applying.index < min(self._users_index, last)
 
     def used_level(self) -> int:
         """Return the feature level of the snapshot and the log; 0 if 0.3.0 can read both."""

@@ -1,0 +1,57 @@
+"""A member that has not yet applied `auth enable` shows strangers nothing."""
+
+import pytest
+
+from coord.errors import ErrorCode
+from coord.protocol.frames import ReadFrame, ReadReply, WatchCanceled, WatchCreate, WatchCreated
+from coord.protocol.requests import Put, Range, Status
+from coord.raft.messages import HardState, Heartbeat, Membership
+from coord.simulation.cluster.harness.lone_node import InstantStorage, LoneNode
+from coord.wal.interfaces import Recovered
+from tests.coord.node.clients.test_guard import GuardedNode
+from tests.coord.node.one_of_three import ROUTE, OneOfThree
+
+
+class Log(InstantStorage):
+    def __init__(self) -> None:
+        super().__init__()
+        self.entries: list = []
+
+    def write(self, write) -> None:
+        self.entries += write.entries
+        super().write(write)
+
+
+def restarted(kind) -> tuple[OneOfThree, int]:
+    """Return a follower with the log of such a node and nothing applied, and its last index."""
+    log, storage = Log(), InstantStorage()
+    kind(storage=log).write(Put(b"k", b"secret"))
+    storage.recovered = Recovered(HardState(log.entries[-1].term), None, tuple(log.entries))
+    return OneOfThree(storage=storage), log.entries[-1].index
+
+
+def answers(node: OneOfThree, frame) -> list:
+    node.send(frame)
+    return node.clients.take(ROUTE)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_local_reads_and_watches_wait_for_the_users(is_new) -> None:
+    node = OneOfThree(first_list=Membership(())) if is_new else restarted(GuardedNode)[0]
+    assert not answers(node, ReadFrame(1, True, (Range(b"k"),)))
+    (refusal,) = answers(node, WatchCreate(1, b"k"))
+    assert (type(refusal), refusal.code) == (WatchCanceled, ErrorCode.NO_LEADER)
+    assert list(map(type, answers(node, ReadFrame(2, True, (Status(),))))) == [ReadReply]
+
+
+def test_having_caught_up_it_asks_for_a_log_in() -> None:
+    node, last = restarted(GuardedNode)
+    node.hear(Heartbeat(7, 1, 2, 9, last, 0))
+    node.node.turn()
+    assert answers(node, WatchCreate(1, b"k"))[-1].code == ErrorCode.LOG_IN_NEEDED
+
+
+def test_without_users_a_member_answers_before_it_has_a_leader() -> None:
+    node, _ = restarted(LoneNode)
+    assert list(map(type, answers(node, ReadFrame(1, True, (Range(b"k"),))))) == [ReadReply]
+    assert WatchCreated in map(type, answers(node, WatchCreate(1, b"k")))
