@@ -305,11 +305,13 @@ def check_nesting(request: Txn) -> None:
     for _ in range(limits.TXN_DEPTH_MAX):
         inner: list[Txn] = []
         for each in level:
-            parts += len(each.compare) + len(each.success) + len(each.failure)
+            steps = (*each.success, *each.failure)
+            parts += len(each.compare) + len(steps)
             if parts > _PARTS_MAX:
                 detail = f"more than {_PARTS_MAX} compares and operations; split it"
                 raise error_from(ErrorCode.REQUEST_TOO_LARGE, detail)
-            inner += [op for op in (*each.success, *each.failure) if type(op) is Txn]
+            if Txn in map(type, steps):
+                inner += [op for op in steps if type(op) is Txn]
         if not inner:
             return
         level = inner

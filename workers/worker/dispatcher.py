@@ -84,10 +84,13 @@ class Dispatcher:
         """Let jobs wait for a child, or for the rest of their batch."""
         batches, now_s = self._pool.application.batches, asyncio.get_running_loop().time()
         for held in jobs:
-            if attempts.crashes(held.job) and not self.suspects.admit(held, self._pool.slots):
+            crashes = attempts.crashes(held.job)
+            if crashes and not self.suspects.admit(held, self._pool.slots):
                 held.held_s = now_s
                 self.suspects.waiting.append(held)
-            elif not self._separation.admit(held, now_s):
+            elif (crashes or held.job.attempts_max == 1) and not self._separation.admit(
+                held, now_s
+            ):
                 held.held_s = now_s
                 self._separation.waiting.append(held)
             elif held.job.name in batches:
