@@ -1,4 +1,4 @@
-"""Kubernetes' control plane on three members, as in docs/guides/kubernetes.md, on loopback."""
+"""Kubernetes' control plane on three members as in docs/integrations/kubernetes.md, on loopback."""
 
 import contextlib
 import http.client

@@ -1,4 +1,4 @@
-// Enqueues jobs, waits for results and sends a signal. docs/guides/http-api.md says how to run it.
+// Enqueues jobs, waits for results and sends a signal. docs/integrations/http-api.md says how to run it.
 import createClient from "openapi-fetch";
 import type { components, paths } from "./build/schema.js";
 

@@ -199,14 +199,14 @@ def test_past_days_run(page, lines):
     assert page.kit.counts()[State.DONE] >= 16
 
 
-@runs("docs/guides/celery.md")
+@runs("docs/integrations/celery.md")
 def test_a_schedule_of_beat_can_be_edited(page, lines, shop):
     shop.app.schedule("celery.report", "@daily", shop.publish.call())
     assert "celery.report" in lines.run()
 
 
 @pytest.mark.integration
-@runs("docs/operations/users.md", "docs/guides/kubernetes.md")
+@runs("docs/operations/users.md", "docs/integrations/kubernetes.md")
 def test_log_ins_can_be_switched_on(lines, own_cluster, monkeypatch):
     for user in ("root", "kube-apiserver"):
         Path(f"{user}.password").write_text("password")
@@ -217,7 +217,7 @@ def test_log_ins_can_be_switched_on(lines, own_cluster, monkeypatch):
 
 
 @pytest.mark.integration
-@runs("docs/guides/http-api.md")
+@runs("docs/integrations/http-api.md")
 def test_a_program_gets_its_token(lines, own_cluster):
     lines.run()
 

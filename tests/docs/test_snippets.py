@@ -230,7 +230,7 @@ def client(endpoints, monkeypatch) -> Iterator[coord.Client]:
 
 
 @pytest.mark.integration
-@runs("guides/client.md")
+@runs("reference/client.md")
 def test_the_calls_of_the_client_work_as_shown(page, client):
     page.given(secret="")
     page.run("aio.connect")
@@ -298,7 +298,7 @@ def needs(library: str) -> pytest.MarkDecorator:
 
 
 @needs("celery")
-@runs("guides/celery.md")
+@runs("integrations/celery.md")
 def test_celery_tasks_can_be_sent_in_a_block(page):
     page.given(resize=Mock(), paths=["a.png", "b.png"])
     assert len(page.run().results) == 2

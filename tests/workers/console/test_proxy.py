@@ -14,7 +14,7 @@ from coord.workers import Job
 from tests.workers.console.served import IN_BROWSER, serving
 
 pytestmark = [*IN_BROWSER, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
-DOCS = Path(__file__).parents[3] / "docs/guides/console.md"
+DOCS = Path(__file__).parents[3] / "docs/console/README.md"
 BUFFERS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
