@@ -49,8 +49,6 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
             path = _resolve(index, target)
             if path not in pages and path.startswith(within):
                 pages[path] = (ROOT / path).read_text()
-                if posixpath.dirname(path) == COMMANDS:
-                    pages[path] += help_sections(Path(path).stem)
                 below = reference if path == API else []
                 if path.endswith("/README.md") and not below:
                     below = entries(path, pages[path], posixpath.dirname(path))
@@ -101,7 +99,8 @@ def _add_page(files: Files, config: MkDocsConfig, path: str, markdown: str) -> N
         added = _add_target(files, config, _resolve(path, link[0]))
         return posixpath.relpath(added, posixpath.dirname(path) or ".") if added else link[0]
 
-    file.content_string = _LINK.sub(follow, markdown)
+    help_of_command = help_sections(Path(path).stem) if posixpath.dirname(path) == COMMANDS else ""
+    file.content_string = _LINK.sub(follow, markdown) + help_of_command
 
 
 def _add_target(files: Files, config: MkDocsConfig, path: str) -> str | None:
