@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import secrets
 import shutil
 import socket
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from coord import aio
 from coord.certificates.certificate import read_certificate
@@ -25,7 +27,7 @@ from coord.cli.settings_file import read_settings
 from coord.errors import CoordError, Misuse, NotDone
 from coord.machine import writer
 from coord.machine.layout import USERS, Machine
-from coord.machine.plan import PORT, Entry, Server, plan
+from coord.machine.plan import PORT, Entry, Server, places_of_options, plan
 from coord.machine.services import systemctl
 from coord.process.directory_sync import sync_directory_at
 
@@ -102,7 +104,7 @@ def set_up(
     if is_new:
         hint = "--host must be a name or an address of this machine, and --port chooses others"
         refuse_unusable_ports(wanted, hint)
-    entries = plan(machine, wanted)
+    entries = beside_kept_files(machine, wanted, plan(machine, wanted))
     show(entries, dry_run=dry_run)
     if dry_run:
         return
@@ -193,6 +195,29 @@ def refuse_unusable_ports(wanted: Server, hint: str) -> None:
             why = os.strerror(error.errno or 0)
             where = f"port {port} of {wanted.listen_host}"
             raise Misuse(f"cannot listen on {where}: {why}. {hint}") from error
+
+
+def beside_kept_files(machine: Machine, wanted: Server, entries: list[Entry]) -> list[Entry]:
+    """Return the entries without the folder of a default that the machine's files replace.
+
+    Raises:
+        Misuse: a typed option would have no effect, because files that exist have another value.
+    """
+    source_of = click.get_current_context().get_parameter_source
+    for field, (value, files) in places_of_options(machine, wanted).items():
+        word = re.compile(rf"""(?m)^[^#\n]*[ ="']{re.escape(value.rstrip("/"))}/?(?![^\s"'])""")
+        others = [
+            str(each) for each in files if each.exists() and not word.search(each.read_text())
+        ]
+        if not others:
+            continue
+        if value and source_of(field) is not ParameterSource.DEFAULT:
+            raise Misuse(
+                f"--{field.replace('_', '-')} {value} would have no effect, because another value "
+                f"stays in {' and '.join(others)}. Change it there, and restart the service"
+            )
+        entries = [each for each in entries if str(each.path) != value]
+    return entries
 
 
 def show(entries: list[Entry], *, dry_run: bool) -> None:

@@ -127,6 +127,17 @@ def plan(machine: Machine, server: Server) -> list[Entry]:
     ]
 
 
+def places_of_options(machine: Machine, server: Server) -> dict[str, tuple[str, list[Path]]]:
+    """Return, by field of `Server`, its value as it is written and the files that have it."""
+    backups = [machine.units / f"coord-backup-{each}.service" for each in ("follow", "verify")]
+    return {
+        "app": (server.app, [machine.etc / "worker-app.toml"]),
+        "app_dir": (str(server.app_dir), [machine.units / "coord-worker@.service"]),
+        "space": (server.space, [machine.etc / "console.env"]),
+        "backup": (_backup_place(machine, server), backups),
+    }
+
+
 def _certificates(machine: Machine, server: Server) -> Iterator[Entry]:
     authority, hosts = server.authority, (server.host, *_LOOPBACK)
     now = datetime.now(UTC).replace(microsecond=0)

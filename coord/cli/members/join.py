@@ -26,7 +26,7 @@ from coord.cli.members.operator import (
     wait_for_member,
     wait_option,
 )
-from coord.cli.server import refuse_unusable_ports, show, start
+from coord.cli.server import beside_kept_files, refuse_unusable_ports, show, start
 from coord.errors import Misuse
 from coord.machine import writer
 from coord.machine.layout import MEMBER_ACCOUNT, Machine
@@ -65,8 +65,10 @@ def join(machine: Machine, text: str, services: dict[str, Any], wait_ms: int) ->
         server = _server(parcel, services)
         entries = _entries(member, parcel, server)
         _refuse_other_use(member, parcel, entries)
-        if server is not None and not member.file.exists():
-            refuse_unusable_ports(server, f"The invitation is for {server.peer}")
+        if server is not None:
+            entries = beside_kept_files(machine, server, entries)
+            if not member.file.exists():
+                refuse_unusable_ports(server, f"The invitation is for {server.peer}")
         show(entries, dry_run=False)
         writer.write(machine, entries)
         if parcel.brings_data:

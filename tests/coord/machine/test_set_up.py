@@ -96,6 +96,27 @@ def test_a_repetition_keeps_every_edit_and_adds_what_is_missing(machine, first):
     assert added == {"worker-app.toml", "worker-app.env", "coord-worker@.service"}
 
 
+@pytest.mark.parametrize(
+    ("option", "file"),
+    [
+        ("--app", "worker-app.toml"),
+        ("--app-dir", "coord-worker@.service"),
+        ("--space", "console.env"),
+        ("--backup", "coord-backup-follow.service"),
+    ],
+)
+def test_an_option_that_a_kept_file_would_defeat_is_refused(machine, first, option, file):
+    for name in ("app", "app2"):
+        (machine.root / name).mkdir()
+    kept, other = (str(machine.root / name) for name in ("app2", "app"))
+    set_up(machine, *first, "-A", "shop", option, kept)
+    before = files(machine)
+    said = set_up(machine, option, other, code=2)
+    assert ("would have no effect" in said, file in said) == (True, True)
+    assert "write " not in set_up(machine, option, kept) + set_up(machine)
+    assert files(machine) == before
+
+
 def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monkeypatch):
     def fail(machine, name, peer, folder, space):
         folder.mkdir()
