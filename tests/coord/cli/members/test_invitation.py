@@ -1,6 +1,9 @@
 """An invitation opens its parcel and nothing else, once, and only for its time."""
 
+import json
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -14,6 +17,33 @@ from coord.simulation.cluster.users import ROOT_PASSWORD, apply_change, users_on
 from coord.testing.local_cluster import started_cluster
 
 SAMPLE = Invitation(("tls://10.0.0.1:7412",), bytes(range(32)), "token")
+GOLDEN = Path(__file__).resolve().parents[3] / "golden/invitation-1.json"
+WHOLE = replace(SAMPLE, certificate=b"a certificate")
+PARCEL = Parcel(
+    name="n2",
+    peer="tls://10.0.0.2:7411",
+    join=("tls://10.0.0.1:7411",),
+    others=SAMPLE.addresses,
+    settings={"cert-file": "etc/coord/tls/member.crt", "learner": False},
+    files={"etc/coord/tls/member.crt": b"a certificate"},
+    authority=(b"its certificate", b"its key"),
+    passwords={"root": "a password"},
+    space="shop/",
+    brings_data=True,
+)
+
+
+def test_a_machine_with_a_later_version_opens_what_the_first_has_made(monkeypatch) -> None:
+    golden = json.loads(GOLDEN.read_text())
+    assert parse(golden["short"]) == Invitation(SAMPLE.addresses, SAMPLE.key)
+    assert parse(golden["whole"]) == WHOLE
+    stored = {golden["key"]: bytes.fromhex(golden["parcel"])}
+    client = SimpleNamespace(
+        get=lambda key: SimpleNamespace(kvs=[SimpleNamespace(value=stored[key])]), delete=stored.pop
+    )
+    monkeypatch.setattr(invitation, "connect", lambda *_, **__: nullcontext(client))
+    with opened(WHOLE, 1_000) as (found, _):
+        assert found == PARCEL
 
 
 def test_it_is_read_within_its_command_and_over_several_lines() -> None:
