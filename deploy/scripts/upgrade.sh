@@ -1,5 +1,10 @@
 #!/bin/sh
-# Update one member. Run it on one machine after the other.
+# Update one member, or take it back. Run it on one machine after the other.
 set -eu
 /opt/coord/bin/pip install --upgrade "$PACKAGE"
-coord member restart --config "/etc/coord/$NAME.toml"
+if coord member restart --help >/dev/null 2>&1; then
+    coord member restart --config "/etc/coord/$NAME.toml"
+else # back at 0.5.0, which lacks that command
+    systemctl restart "coord@$NAME"
+    coord health --endpoints "$CLIENT" --timeout 60
+fi

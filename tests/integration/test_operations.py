@@ -172,12 +172,25 @@ def test_members_are_updated_one_by_one_under_load(site: Site, last_release: Pat
     for machine in machines:
         machine.install("opt/coord/bin/coord", run_code(last_release))
         machine.install("new", run_code(None))
-        machine.install("opt/coord/bin/pip", "#!/bin/sh\ncp new opt/coord/bin/coord\n")
+        machine.install("old", run_code(last_release))
+        machine.install("opt/coord/bin/pip", '#!/bin/sh\ncp "$3" opt/coord/bin/coord\n')
     site.found(*machines)
+    first, second, third = machines
     with site.connect(machines) as client:
         with load(client) as written:
             for machine in machines:
-                machine.run("sh", "upgrade.sh", PACKAGE="coord", COORD_ENDPOINTS=clients(machines))
+                machine.run("sh", "upgrade.sh", PACKAGE="new", COORD_ENDPOINTS=clients(machines))
+            # The members that the last release has listed can be changed.
+            fourth = site.machine("n4")
+            fourth.run("sh", "join-member.sh", COORD_ENDPOINTS=clients(machines))
+            first.run("sh", "remove-member.sh", COORD_ENDPOINTS=clients(machines))
+            machines = [second, third, fourth]
+            second.lose_power()
+            shutil.rmtree(second.data)
+            second.run("sh", "replace-disk.sh", COORD_ENDPOINTS=clients(machines))
+
+            third.run("sh", "upgrade.sh", PACKAGE="old", CLIENT=third.client)
+            assert client.status(third.client).version == "0.5.0"
         assert written.errors == []
         written.check(client)
     site.check(machines)
