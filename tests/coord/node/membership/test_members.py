@@ -2,6 +2,7 @@
 
 from coord.errors import ErrorCode
 from coord.node.peers import (
+    DIRECTORY_LEVEL,
     FEATURE_LEVEL,
     PACKED_LEVEL,
     JoinDecision,
@@ -41,6 +42,25 @@ def test_a_repeated_removal_is_answered_once_it_is_committed() -> None:
     assert _told(leader) == [{"n1", "n2"}] * 2
     leader.send(REMOVE)
     assert _told(leader) == [{"n1", "n2"}]
+
+
+def test_the_first_change_waits_until_no_member_is_too_old_for_it() -> None:
+    leader = Leader()
+    leader.level = DIRECTORY_LEVEL - 1
+    leader.pass_ms(3000)
+    add = ReadFrame(1, False, (ChangeMembers(MemberAct.ADD, "n4", "tcp://h:4"),))
+    leader.send(add)
+    leader.settle()
+    reply = leader.clients.take(ROUTE)[-1]
+    assert isinstance(reply, ReadReply)
+    (error,) = reply.replies
+    assert isinstance(error, ErrorReply)
+    assert error.code == ErrorCode.MEMBERS_TOO_OLD
+    assert "n2 and n3: update" in error.detail
+    leader.level = FEATURE_LEVEL
+    leader.pass_ms(3000)
+    leader.send(add)
+    assert _told(leader) == [{"n1", "n2", "n3", "n4"}]
 
 
 def test_members_are_listed_as_they_are_committed() -> None:
