@@ -63,6 +63,10 @@ server.add_command(connection)
     help="Begin with the data of `coord snapshot save` or of a continuous backup.",
 )  # fmt: skip
 @point_options
+@click.option(
+    "--hold", is_flag=True,
+    help="With --from, let no worker start a job until `coord backup release`.",
+)  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Only show what would be written.")
 @root_option
 def set_up(
@@ -93,6 +97,8 @@ def set_up(
         point.get(each) is not None for each in ("until", "revision", "cluster")
     ):
         raise click.UsageError("--until, --revision and --cluster need --from")
+    if source is None and point["hold"]:
+        raise click.UsageError("--hold needs --from")
     wanted = _wanted(machine, host, name, port, services)
     data = machine.data(wanted.name)
     unfinished = data.with_name(f"{data.name}.new")
@@ -214,7 +220,8 @@ def beside_kept_files(machine: Machine, wanted: Server, entries: list[Entry]) ->
         if value and source_of(field) is not ParameterSource.DEFAULT:
             raise Misuse(
                 f"--{field.replace('_', '-')} {value} would have no effect, because another value "
-                f"stays in {' and '.join(others)}. Change it there, and restart the service"
+                f"stays in {' and '.join(others)}. Change it there, repeat this command, and "
+                "restart the service"
             )
         entries = [each for each in entries if str(each.path) != value]
     return entries

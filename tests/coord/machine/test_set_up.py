@@ -117,6 +117,17 @@ def test_an_option_that_a_kept_file_would_defeat_is_refused(machine, first, opti
     assert files(machine) == before
 
 
+def test_the_jobs_of_a_backup_can_be_held(machine, first, monkeypatch):
+    held = []
+
+    def restore(data_dir, hold, **_):
+        held.append(hold)
+
+    monkeypatch.setattr("coord.cli.snapshot.restore", restore)
+    set_up(machine, *first, "--from", __file__, "--hold")
+    assert held == [True]
+
+
 def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monkeypatch):
     def fail(machine, name, peer, folder, space):
         folder.mkdir()
@@ -146,6 +157,7 @@ def test_lost_data_never_become_an_empty_store(machine, first):
         (("--name", "n2"), "prepared with --name n1"),
         (("--from", __file__), "has data already"),
         (("--revision", "3"), "need --from"),
+        (("--hold",), "needs --from"),
         (("-A", "shop", "--app-dir", "/no/such"), "is no folder"),
         (("--backup", "/my backups"), "cannot stand in a unit"),
     ],
