@@ -37,6 +37,7 @@ from coord.cli.snapshot_folder import (
     log_ins_to_keep,
     print_offline,
     read_folder,
+    requires_log_ins,
     what_is_lost,
     what_is_taken,
 )
@@ -199,6 +200,7 @@ def restore(
     revision: int | None,
     cluster: int | None,
     encryption_key_file: Path | None,
+    if_open: Callable[[], None] | None = None,  # for commands that invoke this one
 ) -> None:
     """Create the data folder of one member of a new cluster from FILE.
 
@@ -269,6 +271,8 @@ def restore(
     # Files of version 0.1.0 do not contain the cluster id; it is derived from names and token.
     lineage = lineage or config.cluster
     values = log_ins_to_keep(keep_log_ins, pieces()) if keep_log_ins else {}
+    if if_open is not None and not values and not requires_log_ins(pieces()):
+        if_open()
     added = list(values)
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))

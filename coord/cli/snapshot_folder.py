@@ -49,9 +49,7 @@ def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]
     """
     from coord.node.clients.guard import kept_in  # see read_folder
 
-    reader = BlockReader()
-    blocks = (block for piece in pieces for block in reader.feed(piece))
-    if _requires_log_ins(kv for block in blocks if type(block) is KeyRows for kv in block.rows):
+    if requires_log_ins(pieces):
         return {}
     try:
         kept = kept_in(read_folder(folder).store)
@@ -61,6 +59,13 @@ def log_ins_to_keep(folder: Path, pieces: Iterable[bytes]) -> dict[bytes, bytes]
         return {}
     click.echo(f"note: the backup requires no log-ins, so the users of {folder} stay", err=True)
     return {kv.key: kv.value for kv in kept}
+
+
+def requires_log_ins(pieces: Iterable[bytes]) -> bool:
+    """Tell whether the store in the pieces of a snapshot requires log-ins."""
+    reader = BlockReader()
+    blocks = (block for piece in pieces for block in reader.feed(piece))
+    return _requires_log_ins(kv for block in blocks if type(block) is KeyRows for kv in block.rows)
 
 
 def _requires_log_ins(kvs: Iterable[KeyValue]) -> bool:

@@ -1,7 +1,6 @@
 """`coord member restore`: other data for this machine's member, with all else as it was."""
 
 import shutil
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -61,8 +60,8 @@ def restore(
     members first, and afterwards run `coord member rejoin` on each.
 
     Certificates and settings stay. Users are those of the backup; if it requires no log-ins and the
-    member did, the member's stay too. The old data are kept as NAME.old, and are left in place if
-    the backup cannot be used.
+    member did, the member's stay too. If you log in and there are none to keep, it is refused. The
+    old data are kept as NAME.old, and are left in place if the backup cannot be used.
 
     \b
     Example:
@@ -84,7 +83,7 @@ def restore(
     operator.service("stop")
     fresh = member.data.with_name(f"{member.name}.restored")
     try:
-        _restore_into(fresh, member, config, source, initial_cluster, how)
+        _restore_into(fresh, operator, config, source, initial_cluster, how)
     except CoordError:
         shutil.rmtree(fresh, ignore_errors=True)
         click.echo(f"nothing was changed; to go on: systemctl start {member.unit}", err=True)
@@ -107,7 +106,6 @@ def restore(
             operator.wait(config, wait_ms, ErrorCode.LOG_IN_FAILED)
         except Refused as error:
             click.echo(f"note: it runs with the backup's users, and {error}", err=True)
-        _warn_if_open(operator, config)
         # Or it would one day found an empty cluster without log-ins on a new disk.
         member.change({"initial-cluster": None})
         click.echo(f"on each other member: coord member rejoin --via {config.advertise_client}")
@@ -131,27 +129,34 @@ def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
         raise Misuse(f"other members still run. Stop each on its machine first: {stop}")
 
 
-def _warn_if_open(operator: Operator, config: NodeConfig) -> None:
-    """Warn an operator who logs in, if neither the backup nor older data have required that."""
-    if operator.logs_in:
-        nobody = {"user": "", "password": "", "token": None}
-        with (
-            operator.connect(config, config.advertise_client, **nobody) as client,
-            suppress(Refused),
-        ):
-            if not client.auth.status().enabled:
-                click.echo("warning: it requires no log-ins; see `coord auth --help`", err=True)
+def _object_to_open_data(operator: Operator) -> None:
+    """Refuse or warn of data without log-ins, unless the member is known to have run so."""
+    is_new = _last_data(operator.member) is None
+    if is_new and operator.logs_in:
+        raise Misuse(
+            "you log in, but the backup requires no log-ins, and this machine has no users to "
+            "keep. First run `coord member start` and `coord auth enable`, or restore without a "
+            "user or token to let everybody in"
+        )
+    if is_new or operator.logs_in:
+        click.echo(
+            "warning: the restored member requires NO LOG-INS: whoever reaches it can read and "
+            "change all data; see `coord auth --help`",
+            err=True,
+        )
 
 
 def _restore_into(
     folder: Path,
-    member: LocalMember,
+    operator: Operator,
     config: NodeConfig,
     source: str | None,
     initial_cluster: str,
     how: dict[str, Any],
 ) -> None:
     from coord.cli import snapshot  # slow to import
+
+    member = operator.member
 
     def run(**more: Any) -> None:
         shutil.rmtree(folder, ignore_errors=True)  # of an earlier attempt
@@ -169,7 +174,7 @@ def _restore_into(
 
     writer.make_folder(folder.parent)
     if not member.is_prepared:
-        run()
+        run(if_open=lambda: _object_to_open_data(operator))
         return
     # The machine's services must be able to log in, whatever passwords the backup has.
     try:

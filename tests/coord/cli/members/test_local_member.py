@@ -119,6 +119,23 @@ def test_a_damaged_backup_changes_nothing(member: LocalMember) -> None:
     assert ((member.data / "log").read_text(), member.file.read_text()) == ("data", PORTS)
 
 
+def test_a_backup_without_log_ins_never_opens_a_new_machine_in_silence(
+    member: LocalMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member.delete_data()
+    backup = Path(__file__).resolve().parents[3] / "golden/store-1.snapshot"
+    both = "n1=tcp://127.0.0.1:1,n2=tcp://127.0.0.1:3"
+    words = ("restore", str(backup), "--initial-cluster", both)
+    monkeypatch.setenv("COORD_PASSWORD", "a password")
+    ran = run(member, *words, "--user", "root")
+    assert "no users to keep" in str(ran.exception)
+    assert not member.has_data
+    assert "enable" not in (member.machine.root / "calls").read_text()
+    monkeypatch.delenv("COORD_PASSWORD")
+    ran = run(member, *words)
+    assert (ran.exit_code, "NO LOG-INS" in ran.output) == (0, True)
+
+
 @pytest.mark.parametrize("words", [("start",), ("restore", "--salvage")], ids=" ".join)
 def test_no_member_without_tls_enters_a_cluster_with_it(
     member: LocalMember, words: tuple[str, ...]
