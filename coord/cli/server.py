@@ -121,7 +121,7 @@ def set_up(
     if is_new:
         _create_data(machine, wanted, unfinished, source, point)
     if start(machine, wanted):
-        asyncio.run(_check_services(machine, wanted))
+        asyncio.run(_check_services(machine, wanted, is_held=point["hold"]))
     click.echo("\n".join(_next_steps(machine, wanted)))
 
 
@@ -266,7 +266,7 @@ def _create_data(
     shutil.rmtree(unfinished)
 
 
-async def _check_services(machine: Machine, wanted: Server) -> None:
+async def _check_services(machine: Machine, wanted: Server, *, is_held: bool) -> None:
     """Wait for the member and a worker, since systemd reports success once a process exists."""
     async with aio.connect(str(machine.connection("root")), timeout_ms=_START_MS) as client:
         try:
@@ -274,7 +274,8 @@ async def _check_services(machine: Machine, wanted: Server) -> None:
         except CoordError as error:
             see = f"see journalctl -u coord@{wanted.name}"
             raise NotDone(f"the member does not serve: {error}; {see}") from error
-        if wanted.app and not await _worker_appears(client, wanted.space):
+        # A worker registers only once the jobs are released.
+        if wanted.app and not is_held and not await _worker_appears(client, wanted.space):
             click.echo(
                 f"coord: warning: no worker has started in the job space {wanted.space} after "
                 f"{_WORKER_S:.0f} s; see journalctl -u coord-worker@app",

@@ -123,9 +123,14 @@ def test_the_jobs_of_a_backup_can_be_held(machine, first, monkeypatch):
     def restore(data_dir, hold, **_):
         held.append(hold)
 
+    async def check_services(machine, wanted, is_held):
+        held.append(is_held)
+
     monkeypatch.setattr("coord.cli.snapshot.restore", restore)
+    monkeypatch.setattr("coord.cli.server.start", lambda *_: True)
+    monkeypatch.setattr("coord.cli.server._check_services", check_services)
     set_up(machine, *first, "--from", __file__, "--hold")
-    assert held == [True]
+    assert held == [True, True]
 
 
 def test_an_interrupted_run_leaves_no_data_and_is_completed(machine, first, monkeypatch):
