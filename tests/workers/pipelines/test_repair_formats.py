@@ -58,4 +58,6 @@ def test_a_repaired_run_is_stored_so_that_no_older_program_rewrites_it() -> None
 
 def test_a_repaired_run_keeps_the_fields_of_a_newer_release() -> None:
     stored = encode_run(VALUES[0]).replace(b'"is_partial"', b'"later":1,"is_partial"')
-    assert json.loads(encode_run(decode_run(stored))) == json.loads(stored)
+    run = decode_run(stored)
+    assert run is not None
+    assert json.loads(encode_run(run)) == json.loads(stored)

@@ -311,9 +311,10 @@ async def test_a_suspect_that_waits_for_a_single_attempt_is_not_shown_as_running
 
 
 def test_a_suspect_that_has_gone_elsewhere_keeps_no_single_attempt_out() -> None:
+    kv, single = KeyValue(b"k", b"", 1, 1, 1, 1, 1), Job("f", attempts_max=1)
     running, suspect, other = (
-        HeldJob(JobId("q", str(number)), None, Job("f", **options), 1)
-        for number, options in enumerate(({"attempts_max": 1}, {"crashes": 2}, {"attempts_max": 1}))
+        HeldJob(JobId("q", str(number)), kv, job, 1)
+        for number, job in enumerate((single, Job("f", crashes=2), single))
     )
     separation = isolation.Separation()
     assert separation.admit(running, 0)

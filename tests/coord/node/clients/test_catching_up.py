@@ -1,5 +1,7 @@
 """A member that has not yet applied `auth enable` shows strangers nothing."""
 
+from typing import Any
+
 import pytest
 
 from coord.errors import ErrorCode
@@ -15,7 +17,7 @@ from tests.coord.node.one_of_three import ROUTE, OneOfThree
 class Log(InstantStorage):
     def __init__(self) -> None:
         super().__init__()
-        self.entries: list = []
+        self.entries: list[Any] = []
 
     def write(self, write) -> None:
         self.entries += write.entries
@@ -30,7 +32,7 @@ def restarted(kind) -> tuple[OneOfThree, int]:
     return OneOfThree(storage=storage), log.entries[-1].index
 
 
-def answers(node: OneOfThree, frame) -> list:
+def answers(node: OneOfThree, frame) -> list[Any]:
     node.send(frame)
     return node.clients.take(ROUTE)
 
