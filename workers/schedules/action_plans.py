@@ -109,10 +109,14 @@ class Planner:
         check_schedule(new)
         if new.name != plan.name:
             raise Misuse(f"schedule {plan.name!r} cannot be renamed", ErrorCode.INVALID_OPTION)
-        if old is not None:
-            if old.paused and not new.paused:
+        last, history = old, () if old else await self._history(plan)
+        if history and history[-1].edit.what == "remove":  # and not the undo of its creation
+            warnings.append(f"{_did(history[-1], 'removed')}; this brings it back")
+            last = last_schedule(history)
+        if last is not None:
+            if last.paused and not new.paused:
                 warnings.append("it stays paused until it is resumed")
-            new = replace(stops.with_stops_of(new, old), paused=old.paused or new.paused)
+            new = replace(stops.with_stops_of(new, last), paused=last.paused or new.paused)
         new = await self.desk.as_stored(old, new, next_period=next_period)
         await self.desk.check_storable(old, new, warnings.append)
         repeats = bool(warnings and await self.desk.repeat(old, new))

@@ -311,3 +311,21 @@ def test_a_move_within_the_day_warns_and_can_leave_out_the_second_run(kit):
 )
 def test_a_cell_has_its_meaning(read, cell, meaning):
     assert read(cell) == meaning
+
+
+def test_a_row_of_a_removed_schedule_warns_and_ends_no_stop(kit):
+    text = HEAD + "".join(f"{name},push,daily,09:00,{name}\n" for name in "abc")
+    kit.schedules.undo_action(imported(kit, text).id)
+    assert imported(kit, text).warnings == ()
+    kit.schedules.pause("a")
+    kit.schedules.skip("b")
+    kit.schedules.act_on_many("remove", [*"abc"], by="bob", why="sold out")
+    plan = kit.schedules.plan_import(text.encode())
+    back = "bob has removed it (sold out); this brings it back"
+    assert [each.warnings for each in plan.changes] == [
+        (back, "it stays paused until it is resumed"), (back,), (back,),
+    ]  # fmt: skip
+    action = kit.schedules.apply_plan(plan)
+    kit.advance(days=1)
+    assert kit.sent == ["c"]
+    assert kit.schedules.undo_action(action.id).done == ("a", "b", "c")
