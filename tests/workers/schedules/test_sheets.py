@@ -329,3 +329,21 @@ def test_a_row_of_a_removed_schedule_warns_and_ends_no_stop(kit):
     kit.advance(days=1)
     assert kit.sent == ["c"]
     assert kit.schedules.undo_action(action.id).done == ("a", "b", "c")
+
+
+@pytest.mark.parametrize(
+    ("old", "text", "wanted", "is_left"),
+    [
+        ("3.90", "Pizza 13.90, tea 3.90.", "Pizza 13.90, tea X.", True),
+        ("3,90 €", "13,90 € oder 3,90 €", "13,90 € oder X", True),
+        ("5", "15, 5.50, 0,5, 50 or 5, or 5", "15, 5.50, 0,5, 50 or X, or X", True),
+        ("9.9", "拿铁9.9元", "拿铁X元", False),
+        ("tea", "2tea3 teas", "2X3 Xs", False),
+    ],
+)
+def test_a_number_is_replaced_only_as_a_whole(kit, old, text, wanted, is_left):
+    imported(kit, f'{HEAD}a,push,daily,09:00,"{text}"\n')
+    plan = kit.schedules.plan_edit(["a"], replace=(old, "X"))
+    kit.schedules.apply_plan(plan)
+    assert stored(kit, "a").job.args["text"] == wanted
+    assert plan.warnings == (f"a: {old!r} stays where it is part of a longer number",) * is_left

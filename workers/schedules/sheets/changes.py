@@ -1,6 +1,7 @@
 """What a file or an edit of many would change, for people to check before it is applied."""
 
 import hashlib
+import re
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Literal
@@ -173,10 +174,11 @@ class SheetPlanner:
             raise _invalid("give a column with its new value, or a text to replace")
 
         def change(name: str, old: Schedule | None) -> Schedule:
-            replaced = _replaced(there(old, name), *replace) if replace else {}
+            replaced = _replaced(there(old, name), *replace, request.warnings) if replace else {}
             return with_cells(name, there(old, name), replaced | given, self.catalog, Style())
 
-        return await self._plan(_Request("edit", {name: partial(change, name) for name in names}))
+        request = _Request("edit", {name: partial(change, name) for name in names})
+        return await self._plan(request)
 
     async def _plan(self, request: _Request) -> ChangePlan:
         names, changed, shown = [*request.changes], list[Planned](), list[RowChange]()
@@ -258,13 +260,22 @@ def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
     return found
 
 
-def _replaced(schedule: Schedule, old: str, new: str) -> dict[str, str]:
-    """Return the cells that change if a text is replaced in what people read."""
+def _replaced(schedule: Schedule, old: str, new: str, warnings: list[str]) -> dict[str, str]:
+    """Return the cells that change if a text is replaced in what people read.
+
+    Numbers are replaced only as a whole, so that mending the price 3.90 leaves 13.90 alone.
+    """
     texts = {"title": schedule.title, "description": schedule.description}
     for name, value in split_encoded(schedule.job.args)[0].items():
         if isinstance(value, str) and not has_secret(name, value):
             texts[ARGS + name] = value
-    return {column: text_cell(it.replace(old, new)) for column, it in texts.items() if old in it}
+    before = r"(?<!\d)(?<!\d[.,])" if old[0].isdecimal() else ""
+    after = r"(?![.,]?\d)" if old[-1].isdecimal() else ""
+    pattern = re.compile(before + re.escape(old) + after)
+    parts = {column: pattern.split(text) for column, text in texts.items()}
+    if any(old in part for each in parts.values() for part in each):
+        warnings.append(f"{schedule.name}: {old!r:.50} stays where it is part of a longer number")
+    return {column: text_cell(new.join(each)) for column, each in parts.items() if each[1:]}
 
 
 def _cause(error: CoordError) -> str:
