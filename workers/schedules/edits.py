@@ -35,7 +35,7 @@ from coord.workers.jobs.unknown_fields import check_known
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_large
 from coord.workers.schedules.firing import edit_skip_event
-from coord.workers.schedules.gaps import adding, gaps_of
+from coord.workers.schedules.gaps import adding, gaps_of, with_gaps
 from coord.workers.schedules.history import (
     read_history,
     restored,
@@ -284,7 +284,7 @@ class EditContext:
             _check_in_time(old, new, before)
         state = after_edit(old, before, new, now)
         if new is not None:
-            _check_still_due(signed.what, old, new, state, now)
+            _check_still_due(signed.what, old, new, (before, state), now)
         edit = Edit(
             what=signed.what,
             schedule=new,
@@ -337,17 +337,25 @@ def _has_new_times(old: Schedule | None, new: Schedule) -> bool:
 
 
 def _check_still_due(
-    what: str, old: Schedule | None, new: Schedule, state: ScheduleState, now_unix_ms: int
+    what: str,
+    old: Schedule | None,
+    new: Schedule,
+    states: tuple[ScheduleState | None, ScheduleState],
+    now_unix_ms: int,
 ) -> None:
     """Refuse new times that are over when they take effect; warn if old ones return too late.
 
     The last due time may have passed since the rule was checked, or by the steward's clock.
     """
+    before, state = states
     since = now_unix_ms if is_settled_ahead(state, now_unix_ms) else state.settled_unix_ms
     if what == "set" and _has_new_times(old, new):
         _check_due_after(new, since)
     elif what in ("resume", "undo") and not state.owed and next_due(new.rule, since) is None:
-        log.warning("schedule %s: its rule is never due any more", new.name)
+        # A single push that has gone out long ago loses nothing.
+        was_over = before and next_due(with_gaps(new.rule, ()), before.settled_unix_ms) is None
+        if not was_over or (old and _has_new_times(old, new)):
+            log.warning("schedule %s: its rule is never due any more", new.name)
 
 
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:

@@ -347,3 +347,14 @@ def test_a_number_is_replaced_only_as_a_whole(kit, old, text, wanted, is_left):
     kit.schedules.apply_plan(plan)
     assert stored(kit, "a").job.args["text"] == wanted
     assert plan.warnings == (f"a: {old!r} stays where it is part of a longer number",) * is_left
+
+
+@pytest.mark.parametrize("action", ["pause", "remove"])
+def test_an_undo_warns_only_of_the_single_pushes_that_it_comes_too_late_for(kit, caplog, action):
+    rows = "sent,push,2027-03-01,09:00,x\nlost,push,2027-03-02,09:00,y\n"
+    imported(kit, HEAD.replace("days", "date") + rows)
+    kit.advance(days=1)
+    done = kit.schedules.act_on_many(action, ["sent", "lost"])
+    kit.advance(days=1)
+    kit.schedules.undo_action(done.id)
+    assert caplog.messages == ["schedule lost: its rule is never due any more"]
