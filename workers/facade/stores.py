@@ -15,6 +15,7 @@ from typing import (
 )
 
 from coord.client.event_loop import refuse_to_stop_loop
+from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import refuse_in_body
 from coord.workers.app.hooks import Hooks
 from coord.workers.facade.base import AppBase
@@ -106,12 +107,17 @@ class Stores(AppBase):
         from coord.recipes.face import wrap
 
         kind: type = type(store)
-        return wrap(self._connections.portal, store, _guarded(kind))
+        made = wrap(self._connections.portal, store, _guarded(kind))
+        vars(made)["_cluster_of"] = None if self.is_borrowed else self
+        return made
 
 
 @functools.cache
 def _guarded(store: type) -> "type[BlockingProxy]":
-    """Return a blocking store that does not wait for the work of others on a running event loop."""
+    """Return a blocking store that does not wait for the work of others on a running event loop.
+
+    One of the application's own cluster also refuses to work while that is in a test kit.
+    """
     from coord.recipes.face import face
 
     plain, kind = face(store), store.__name__
@@ -137,6 +143,13 @@ def _guarded(store: type) -> "type[BlockingProxy]":
 
         return change
 
+    def portal(self: "BlockingProxy") -> object:
+        if (app := vars(self)["_cluster_of"]) is not None and app.is_borrowed:
+            detail = f"this {kind} is from before the test kit, and would reach the real cluster"
+            raise Misuse(f"{detail}; ask the application for it again", ErrorCode.INVALID_OPTION)
+        return super(guarded, self)._portal
+
     changes = {name: guard_change(name) for name in changing_methods(store)}
     waits = {name: guard(name) for name in ("wait", "endings") if hasattr(plain, name)}
-    return type(kind, (plain,), changes | waits)
+    guarded: Any = type(kind, (plain,), {**changes, **waits, "_portal": property(portal)})
+    return cast("type[BlockingProxy]", guarded)

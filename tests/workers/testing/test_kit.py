@@ -3,11 +3,13 @@
 import asyncio
 import logging
 import threading
+from contextlib import closing, nullcontext
 
 import pytest
 
 from coord.errors import Misuse
 from coord.recipes.parts.timer import WallTimer
+from coord.testing.local import LocalCluster
 from coord.workers import App, Context, Hooks, JobFailed, Retry, Snooze, State, UnknownFunction
 from coord.workers.testing.kit import Kit, StillRunning, Stuck
 from tests.workers.testing.conftest import Shop
@@ -222,6 +224,17 @@ def test_the_application_is_given_back(shop: Shop) -> None:
     with Kit(shop.app):
         assert not isinstance(shop.app.timer, WallTimer)
     assert isinstance(shop.app.timer, WallTimer)
+
+
+def test_a_store_from_before_the_kit_does_not_reach_the_real_cluster() -> None:
+    with closing(App(connect=lambda: nullcontext(LocalCluster().client()))) as app:
+        schedules, jobs = app.schedules, app.jobs
+        with Kit(app):
+            for use in (lambda: schedules.remove("a"), jobs.queues):
+                with pytest.raises(Misuse, match="from before the test kit"):
+                    use()
+            assert not app.schedules.list()
+        assert not schedules.list()
 
 
 def test_each_kit_is_a_world_of_its_own(shop: Shop) -> None:
