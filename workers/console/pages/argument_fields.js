@@ -103,7 +103,7 @@ const boundsOf = (schema) =>
   Object.entries(schema.contentEncoding ? {} : BOUNDS)
     .filter(([name]) => name in schema)
     .map(([name, [words, unit, holds]]) => ({
-      text: `${words} ${schema[name]}${unit}`,
+      text: `${words} ${schema[name]}${schema[name] === 1 ? unit.slice(0, -1) : unit}`,
       holds: (value) => holds(value, schema[name]),
     }));
 

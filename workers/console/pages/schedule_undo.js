@@ -19,6 +19,7 @@ import { actionDetails, apiPath, nameOf, reported } from "./schedule_actions.js"
 import { previewDetails, readPreview } from "./schedule_questions.js";
 
 const NAMES_SHOWN = 3;
+const NOUNS = { remove: "removal", resume: "resumption" };
 const STATES = {
   running: "still running",
   interrupted: "interrupted: done only in part",
@@ -50,7 +51,7 @@ function actionTable(actions, refresh) {
       : ["done", "interrupted"].includes(state) &&
         undoActionButton(
           `/api/v1/schedule-actions/${id}/undo`,
-          `Undo the ${what} of ${plural(count, "schedule")} by ${by || user}?`,
+          `Undo the ${NOUNS[what] ?? what} of ${plural(count, "schedule")} by ${by || user}?`,
           refresh,
         );
   return table(
