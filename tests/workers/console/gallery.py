@@ -72,7 +72,7 @@ def visit(page: Page, address: str, looks: list[str]) -> Iterator[str]:
     address, _, state = address.partition("#")
     page.open(address)
     page.wait_for("#main h1")
-    page.wait_for("#live", "live")
+    page.wait_for("#live", "as of" if "/search?" in address else "live")
     _reach(page, state)
     page.run("scrollTo(0, 0)")
     for look in looks:
