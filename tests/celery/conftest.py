@@ -1,5 +1,6 @@
 """A cluster and workers for the sample application. Without Celery, its tests are skipped."""
 
+import gc
 import importlib.util
 import os
 import subprocess
@@ -26,6 +27,15 @@ collect_ignore = (
 def broker_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with started_cluster(tmp_path_factory.mktemp("celery"), nodes=1) as cluster:
         yield "coord://" + cluster.endpoints.replace("tcp://", "")
+        _close_connections()
+
+
+def _close_connections() -> None:
+    """Celery leaves that to the collector. Until then, they would disturb later tests."""
+    kind = importlib.import_module("coord.celery.cluster_connection").ClusterConnection
+    for each in gc.get_objects():
+        if type(each) is kind:
+            each.close()
 
 
 @pytest.fixture
