@@ -27,6 +27,8 @@ DEPLOY = ROOT / "deploy"
 SYSTEMCTL = ROOT / "tests" / "integration" / "systemctl.py"
 FOLDERS = ("/etc/coord", "/var/lib/coord", "/var/backups/coord", "/opt/coord")
 UNITS = "etc/systemd/system"
+# What `.ci/at-time` sets. Without it, a machine would find our certificates not yet valid.
+SHIFTED_CLOCK = {k: v for k, v in os.environ.items() if k == "LD_PRELOAD" or "FAKE" in k}
 SETTINGS = """\
 # the operator's own words
 [serve]
@@ -100,6 +102,7 @@ class Machine:
                 "NAME": self.name,
                 "PEER": self.peer,
                 "CLIENT": self.client.replace("tls:", "tcp:"),  # as the page has it
+                **SHIFTED_CLOCK,
                 **self.variables,
                 **parameters,
             },

@@ -151,7 +151,9 @@ def test_a_log_is_searched_and_downloaded_and_keeps_selected_text(served, page):
     page.click("summary", "Log")
     page.type(".log input", "LINE 499")
     page.wait_for(".log small", "11 of 5,000 lines")
-    page.type(".log input", "7 (a.")
+    # Clearing a field sends no input event, so a redraw could bring the old text back.
+    page.run("document.querySelector('.log input').select()")
+    page.press("7 (a.")
     page.wait_for(".log small", "500 of")
     page.run("URL.createObjectURL = (blob) => (window.saved = blob) && '#'")
     page.run("HTMLAnchorElement.prototype.click = function () { window.savedAs = this.download }")
