@@ -1,6 +1,7 @@
 """The relay never hangs, and holds nobody up, when a connection or a process goes silent."""
 
 import asyncio
+import os
 import socket
 import sqlite3
 import threading
@@ -152,7 +153,9 @@ def test_a_silent_cluster_holds_up_neither_sqlite_nor_a_stop(shop, monkeypatch, 
 
 
 @pytest.mark.parametrize("kind", ["postgresql", "mysql"])
-def test_another_relay_takes_the_rows_of_a_frozen_one(shop):
+def test_another_relay_takes_the_rows_of_a_frozen_one(shop, kind):
+    if kind == "postgresql" and "FAKETIME" in os.environ:
+        pytest.skip("this machine has a shifted clock, on which PostgreSQL ends no idle session")
     is_frozen, thaw = threading.Event(), threading.Event()
 
     class Frozen(Relay):

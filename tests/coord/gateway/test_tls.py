@@ -28,9 +28,10 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with an authority, a server's certificate and a client's."""
+    """Return a folder with an authority, a server's certificate and those of two clients."""
     folder = tmp_path_factory.mktemp("certificates")
-    for words in ("init", "issue server --server --host 127.0.0.1", "issue ann --client"):
+    clients = ("issue ann --client", "issue bob --client")
+    for words in ("init", "issue server --server --host 127.0.0.1", *clients):
         command = [sys.executable, "-m", "coord.cli", "cert", *words.split()]
         subprocess.run(command, cwd=folder, check=True, capture_output=True)
     return folder / "coord-certs"
@@ -96,7 +97,7 @@ def test_a_certificate_opens_the_connection_but_logs_in_only_named_users(
 
         (tmp_path / "password").write_text("pw")
         options = [*tls_options(certificates), "--cert-user", f"ann={tmp_path}/password"]
-        files = ("ca.crt", "server.key", "server.crt")
+        files = ("ca.crt", "bob.key", "bob.crt")
         others = grpc.ssl_channel_credentials(*((certificates / n).read_bytes() for n in files))
         with (
             running_gateway(cluster, tmp_path, options, anns) as naming,
