@@ -21,14 +21,13 @@ from coord.errors import CoordError, ErrorCode, Refused
 from coord.simulation.cluster.users import ROOT_PASSWORD, apply_change, users_on
 from coord.testing.local_cluster import free_base_port, wait_for
 from coord.transport.zmtp_channel import ZmtpDialer
+from tests import shifted_clock
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
 SYSTEMCTL = ROOT / "tests" / "integration" / "systemctl.py"
 FOLDERS = ("/etc/coord", "/var/lib/coord", "/var/backups/coord", "/opt/coord")
 UNITS = "etc/systemd/system"
-# What `.ci/at-time` sets. Without it, a machine would find our certificates not yet valid.
-SHIFTED_CLOCK = {k: v for k, v in os.environ.items() if k == "LD_PRELOAD" or "FAKE" in k}
 SETTINGS = """\
 # the operator's own words
 [serve]
@@ -102,7 +101,7 @@ class Machine:
                 "NAME": self.name,
                 "PEER": self.peer,
                 "CLIENT": self.client.replace("tls:", "tcp:"),  # as the page has it
-                **SHIFTED_CLOCK,
+                **shifted_clock.VARIABLES,
                 **self.variables,
                 **parameters,
             },

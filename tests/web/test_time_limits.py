@@ -1,7 +1,6 @@
 """The relay never hangs, and holds nobody up, when a connection or a process goes silent."""
 
 import asyncio
-import os
 import socket
 import sqlite3
 import threading
@@ -16,6 +15,7 @@ from coord.testing.local_cluster import wait_for
 from coord.workers import App, Outbox, Relay, State
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.databases import connector, execute
+from tests import shifted_clock
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
@@ -154,8 +154,8 @@ def test_a_silent_cluster_holds_up_neither_sqlite_nor_a_stop(shop, monkeypatch, 
 
 @pytest.mark.parametrize("kind", ["postgresql", "mysql"])
 def test_another_relay_takes_the_rows_of_a_frozen_one(shop, kind):
-    if kind == "postgresql" and "FAKETIME" in os.environ:
-        pytest.skip("this machine has a shifted clock, on which PostgreSQL ends no idle session")
+    if kind == "postgresql":
+        shifted_clock.skip_if_shifted(shifted_clock.POSTGRES)
     is_frozen, thaw = threading.Event(), threading.Event()
 
     class Frozen(Relay):

@@ -26,6 +26,7 @@ from coord.errors import CoordError, ErrorCode, error_from
 from coord.recipes import BlobStore
 from coord.workers import Relay, StorageUnavailable
 from coord.workers.outbox.databases import connector
+from tests import shifted_clock
 from tests.web.outbox_shop import Shop
 
 pytestmark = [
@@ -235,6 +236,8 @@ def broker(endpoints):
     ],
 )
 def test_a_call_raises_or_gives_the_whole_answer(request, kind, errors, call):
+    if kind == "database":
+        shifted_clock.skip_if_shifted(shifted_clock.POSTGRES)
     service = request.getfixturevalue(kind)
     service.fill()
     for fault in FAULTS:

@@ -14,6 +14,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.child_pool import RunTimes
+from tests import shifted_clock
 from tests.processes import is_gone
 
 pytestmark = [
@@ -24,6 +25,11 @@ pytestmark = [
     ),
 ]
 APP, PRELOAD = "preload_app:app", {"preload": True}
+
+
+@pytest.fixture(autouse=True)
+def real_clock() -> None:
+    shifted_clock.skip_if_shifted(shifted_clock.FORKS)
 
 
 async def origin(store) -> Any:
