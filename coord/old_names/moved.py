@@ -319,6 +319,7 @@ MOVED = {
     "coord.workers.commands.schedule": "coord.cli.jobs.schedule",
     "coord.workers.commands.schedule_acts": (
         "coord.cli.jobs.schedule_acts run=coord.cli.jobs.schedule_runs:run "
+        "undo=coord.cli.jobs.schedule_undo:undo "
         "backfill=coord.cli.jobs.schedule_runs:backfill "
         "ASK_FROM=coord.cli.jobs.schedule_runs:ASK_FROM"
     ),
