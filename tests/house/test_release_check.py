@@ -141,8 +141,10 @@ def test_an_interrupted_part_cleans_up_and_the_check_continues_there(checkout):
     waits = "test -e build/cleaned || { trap 'touch build/cleaned; exit' INT; touch build/up; "
     parts = [noting("a"), noting("b", waits + "while :; do sleep 1; done; }"), noting("c")]
 
-    def interrupt(*_):
-        if (checkout.root / "build" / "up").exists():
+    def interrupt(_, frame):
+        # Once, and not while the part is still being started.
+        if "wait" in frame.f_code.co_name and (up := checkout.root / "build" / "up").exists():
+            up.unlink()
             signal.setitimer(signal.ITIMER_REAL, 0)
             raise KeyboardInterrupt
 
