@@ -200,11 +200,12 @@ class EditContext:
         self,
         name: str,
         to: int | None,
-        signed: EditAuthor,
-        revision: int | None,
-        warn: Callable[[str], object] | None,
+        by: str,
+        why: str,
+        revision: int | None = None,
         *,
-        next_period: bool,
+        warn: Callable[[str], object] | None = None,
+        next_period: bool = False,
     ) -> int:
         """Restore a version; see `ScheduleStore.undo`."""
         # First, and required below, so that an edit made since then is not overwritten.
@@ -219,7 +220,7 @@ class EditContext:
             tell(name, await self.warnings(old, new), warn)
         if to is None and (last := history[-1].edit.what) in ("pause", "skip"):
             tell(name, [f"this restores the settings of version {number}; the {last} stays"], warn)
-        return await self.put(name, evolve(signed, restores=number), new, stands_at)
+        return await self.put(name, EditAuthor("undo", by, why, number), new, stands_at)
 
     def check_ever_due(self, schedule: Schedule) -> None:
         """Check that a rule has a due time in the future.

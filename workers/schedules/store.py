@@ -519,8 +519,9 @@ class ScheduleStore:
             NothingToUndo: there is no such version.
             ScheduleChanged: there was a concurrent edit, or one since `revision`.
         """
-        signed = EditAuthor("undo", by, why)
-        return await self._desk.undo(name, to, signed, revision, warn, next_period=next_period)
+        return await self._desk.undo(
+            name, to, by, why, revision, warn=warn, next_period=next_period
+        )
 
     async def plan_restore(
         self, name: str, *, to: int | None = None, next_period: bool = False
