@@ -107,7 +107,7 @@ def issue(
     A member certificate is valid for the given hosts, and lets members connect to each other;
     several members may share one. Whoever has its key can read and change all data. A client
     certificate logs its user in, and a server certificate serves a console or a gateway. Neither
-    can act as a member.
+    can act as a member. The name console implies --server.
 
     \b
     Example:
@@ -132,7 +132,8 @@ def issue(
     if client:
         made = issue_client(authority, name, _now(), days)
     else:
-        issue_for = issue_server if server else issue_member
+        # Scripts from an earlier manual issue the console's certificate without --server.
+        issue_for = issue_server if server or name == "console" else issue_member
         made = issue_for(authority, name, _plain(hosts or (name,)), _now(), days)
     folder.add(name, made, replace=force)
     _print_created(folder, name)

@@ -40,6 +40,12 @@ def test_two_commands_make_what_a_cluster_needs(certs: Path) -> None:
     assert _shown(str(certs / "ann.crt")) == [ann | {"file": str(certs / "ann.crt")}]
 
 
+@pytest.mark.parametrize("words", [("page", "--server"), ("console",)])
+def test_a_page_gets_no_certificate_of_a_member(certs: Path, words: tuple[str, ...]) -> None:
+    assert _run("issue", *words, "--host", "example.org").exit_code == 0
+    assert [each["kind"] for each in _shown(str(certs / f"{words[0]}.crt"))] == ["server"]
+
+
 def test_keys_are_never_readable_by_others(certs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     opened = []
     real = os.open
