@@ -2,7 +2,8 @@
 
 Without names, this runs the parts that have not yet passed on this commit, so repeating the command
 continues an interrupted check. A result of an earlier commit counts if no file that can affect its
-part has changed since. Named parts run in any case.
+part has changed since. If only pages and test modules have changed, the tests that have failed or
+that they affect are repeated, and no others. Named parts run whole, in any case.
 
 The exit code is 0 only if every part has passed for this commit. It is 1 if a part has failed, 2
 if the check was refused, and 3 if a part was skipped, interrupted or has not run.
@@ -14,6 +15,7 @@ import fcntl
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -23,6 +25,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
+
+from affected_tests import HOUSE, PROSE, affected_tests
 
 ROOT = Path(__file__).resolve().parent.parent
 PASSED, FAILED, SKIPPED = "passed", "FAILED", "SKIPPED"
@@ -45,6 +49,8 @@ class Part:
     advice: str = ""
     unaffected_by: tuple[str, ...] = ()
     """Patterns of the paths that cannot change its result; `*` also matches a slash."""
+    takes_tests: bool = False
+    """Whether it ends with pytest's closing line, and takes the tests to run as arguments."""
 
     def is_affected_by(self, path: str) -> bool:
         """Whether a change of this file calls for a new run."""
@@ -59,30 +65,21 @@ class Result:
     seconds: int = 0
     note: str = ""
     failures: int = 0
-    """Counts all runs since a change affected it, so a pass at the second try is seen as one."""
+    """Counts all runs since it had to begin anew, so a pass at the second try is seen as one."""
     commit: str = ""
+    tests_left: list[str] | None = None
+    """The files and folders of tests that have yet to pass; None stands for all."""
 
 
 class Refused(Exception):
     """A result would not be that of one commit."""
 
 
-_PYTEST = "make full-environment && build/full-venv/bin/python -m pytest -q --no-skips"
-_READ_GOLDEN_FILES = "$(git grep -il golden -- '*/test_*.py' ':!*/releases/*' ':!*/house/*')"
 # Each of these takes at most about six minutes on two cores.
 _SEEDS = {
     "sim": 1000, "sim-recipes": 120, "sim-jobs": 80, "sim-combinations": 1000, "sim-edits": 2000,
 }  # fmt: skip
-# Tests that read the manual are also in test-all, which every change affects.
-_PROSE = (
-    "docs/*.md", "docs/*.png", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md",
-    "SECURITY.md",
-)  # fmt: skip
-_OUTSIDE_THE_PACKAGE = (*_PROSE, "benchmarks/*", "deploy/*", "docs/*", "examples/*", "tests/*")
-
-
-def _tests(name: str, command: str) -> Part:
-    return Part(name, command, unaffected_by=_PROSE)
+_OUTSIDE_THE_PACKAGE = (*PROSE, "benchmarks/*", "deploy/*", "docs/*", "examples/*", "tests/*")
 
 
 def _simulation(target: str, variables: str = "") -> Part:
@@ -93,13 +90,9 @@ def _simulation(target: str, variables: str = "") -> Part:
 PARTS = (
     Part("install-wheel", "make wheel && .ci/install wheel"),
     Part("install-git", ".ci/install git"),
-    Part("check", "make check docs", ("npm",), "install Node.js"),
-    _tests("old-data", f"{_PYTEST} tests/releases/test_stored_data.py {_READ_GOLDEN_FILES}"),
-    _tests("upgrade", f"{_PYTEST} tests/releases --ignore tests/releases/test_stored_data.py"),
     *map(_simulation, ("sim-costs", "chaos", "chaos-jobs", "drill-jobs", "drill-costs")),
-    _tests("test-web", "make test-web"),
     *(_simulation(name, f"SEEDS={seeds}") for name, seeds in _SEEDS.items()),
-    Part("test-all", "make test-all"),
+    Part("ci", ".ci/run", takes_tests=True),
     Part(
         "test-chart",
         ".ci/programs && PYTEST_ADDOPTS=--no-skips make test-chart",
@@ -109,7 +102,7 @@ PARTS = (
         ),
         "see Debian's iproute2, buildah and mmdebstrap, and conda-forge's kubernetes-server and "
         "kubernetes-client",
-        unaffected_by=_PROSE,
+        unaffected_by=(*PROSE, "tests/*/test_*.py"),  # its test modules also run in ci
     ),
 )
 
@@ -131,10 +124,15 @@ class Check:
         else:
             return Result()
         changed = _git(self._root, "diff", "--name-only", "--no-renames", "-z", commit, self.commit)
-        for path in filter(None, changed.split("\0")):
+        last = replace(Result(**json.loads(file.read_text())), commit=commit)
+        for path in (paths := list(filter(None, changed.split("\0")))):
             if part.is_affected_by(path):
-                return Result(note=f"{path} has changed since {commit[:8]}")
-        return replace(Result(**json.loads(file.read_text())), commit=commit)
+                note = f"{path} has changed since {commit[:8]}"
+                if last.tests_left is None or (more := affected_tests(self._root, paths)) is None:
+                    return Result(note=note)
+                left = sorted({*last.tests_left, *more})
+                return Result(note=note, failures=last.failures, tests_left=left)
+        return last
 
     @contextlib.contextmanager
     def alone(self) -> Iterator[None]:
@@ -147,9 +145,12 @@ class Check:
                 raise Refused("another check is running in this checkout") from None
             yield
 
-    def run(self, part: Part) -> None:
+    def run(self, part: Part, *, whole: bool) -> None:
         """Run `part`, and record its result if the tree has stayed as it was."""
-        before = Result(failures=self.result(part).failures)
+        last = self.result(part)
+        before = Result(failures=last.failures, tests_left=None if whole else last.tests_left)
+        left = [] if before.tests_left is None else sorted({HOUSE, *before.tests_left})
+        tests = [path for path in left if path == HOUSE or (self._root / path).exists()]
         if missing := [need for need in part.needs if not _has(need)]:
             note = f"needs {', '.join(missing)}; {part.advice}"
             self._record(part, replace(before, state=SKIPPED, note=note))
@@ -158,15 +159,21 @@ class Check:
         _say(f"{part.name}: running, with its output in {log.relative_to(self._root)}")
         self._record(part, replace(before, state=INTERRUPTED))  # also true after a kill
         started = time.monotonic()
-        code = _shell(part.command, self._root, log)
+        code = _shell(f"{part.command} {shlex.join(tests)}", self._root, log)
         seconds = round(time.monotonic() - started)
         if _clean_commit(self._root) != self.commit:
             raise Refused(f"the commit changed while {part.name} ran")
+        output = log.read_text(errors="replace")
         if code:
             note = f"exit code {code}; see {log.relative_to(self._root)}"
-            self._record(part, Result(FAILED, seconds, note, before.failures + 1))
+            result = replace(before, state=FAILED, note=note, failures=before.failures + 1)
         else:
-            self._record(part, Result(PASSED, seconds, _skips_in(log), before.failures))
+            note = "only the tests that were left" if tests else _skips_in(output)
+            result = replace(before, state=PASSED, note=note)
+        if part.takes_tests and _have_all_run(output):
+            failed = re.findall(r"^(?:FAILED|ERROR) (tests/[^\s:]+)", output, re.MULTILINE)
+            result = replace(result, tests_left=sorted(set(failed)))
+        self._record(part, replace(result, seconds=seconds))
 
     def _record(self, part: Part, result: Result) -> None:
         draft = self.folder / f"{part.name}.draft"
@@ -214,10 +221,16 @@ def _shell(command: str, root: Path, log: Path) -> int:
         raise
 
 
-def _skips_in(log: Path) -> str:
-    """Count the tests that --no-skips has let pass, such as those that need root."""
-    counts = re.findall(r"\d+ passed, (\d+) skipped", log.read_text(errors="replace"))
-    return f"tests that this machine cannot run: {sum(map(int, counts))}" if counts else ""
+def _have_all_run(output: str) -> bool:
+    """Whether pytest has come to its end, so that each test that it does not name has passed."""
+    has_stopped = re.search(r"^!{5}|^INTERNALERROR|maximum crashed workers", output, re.MULTILINE)
+    return not has_stopped and " passed" in output.rstrip().rpartition("\n")[2]
+
+
+def _skips_in(output: str) -> str:
+    """Count the tests that --no-skips has let pass in the last run, as those that need root."""
+    counts = re.findall(r"\d+ passed(?:, (\d+) skipped)?", output)
+    return f"tests that this machine cannot run: {counts[-1]}" if counts and counts[-1] else ""
 
 
 def _table(commit: str, results: dict[str, Result]) -> str:
@@ -255,7 +268,7 @@ def main(arguments: Sequence[str], parts: Sequence[Part] = PARTS, root: Path = R
         if not options.table:
             with check.alone(), contextlib.suppress(KeyboardInterrupt):
                 for part in [named[name] for name in options.parts] or left:
-                    check.run(part)
+                    check.run(part, whole=bool(options.parts))
     except Refused as refusal:
         _say(str(refusal))
         return 2

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-SCRIPT = runpy.run_path(str(ROOT / ".ci" / "release_check.py"))
+with pytest.MonkeyPatch.context() as patch:
+    patch.syspath_prepend(ROOT / ".ci")
+    SCRIPT = runpy.run_path(str(ROOT / ".ci" / "release_check.py"))
 Part = SCRIPT["Part"]
 COMMIT = "git -c user.name=test -c user.email=test@localhost commit -q --allow-empty -m next"
 
@@ -119,10 +121,69 @@ def test_source_tools_and_unknown_files_affect_every_part():
 
     for path in ("coord/wal/log.py", "workers/a.md", "Makefile", "pyproject.toml", ".ci/x", "new"):
         assert len(affected(path)) == len(SCRIPT["PARTS"]), path
-    always = {"install-wheel", "install-git", "check", "test-all"}
-    assert affected("docs/guide/jobs.md") == always
-    with_tests = always | {"old-data", "upgrade", "test-web", "test-chart"}
-    assert affected("tests/conftest.py") == affected("docs/public.txt") == with_tests
+    always = {"install-wheel", "install-git", "ci"}
+    assert affected("docs/guide/jobs.md") == affected("tests/web/test_a.py") == always
+    assert affected("tests/conftest.py") == affected("docs/public.txt") == always | {"test-chart"}
+
+
+MODULES = {
+    "house/test_rules.py": "",
+    "a/test_alone.py": "",
+    "a/test_base.py": "",
+    "a/helper.py": "from tests.a.test_base import thing",
+    "a/test_user.py": "from tests.a import (\n    other,\n    helper,\n)",
+    "b/conftest.py": "import tests.a.helper",
+    "c/test_reader.py": "PAGE = 'README.md'",
+}
+# Prints what build/output holds, notes its arguments, and fails if a test has.
+TESTS = Part(
+    "tests",
+    'f() { cat build/output; echo ran "$@" >> build/ran; ! grep -q failed build/output; }; f',
+    takes_tests=True,
+)
+
+
+@pytest.fixture
+def suite(checkout):
+    """Return a function that changes files, and tells with which arguments the tests then run."""
+    for name, text in MODULES.items():
+        (file := checkout.root / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text + "\n")
+
+    def run(*changed, output="9 passed in 1s", arguments=()):
+        (checkout.root / "build" / "output").write_text(output + "\n")
+        checkout.shell("".join(f"echo >> {path}; " for path in changed) + f"git add .; {COMMIT}")
+        _, (_, *tests) = checkout.check([TESTS], *arguments)
+        return {path.removeprefix("tests/") for path in tests}
+
+    return run
+
+
+def test_a_change_of_pages_or_test_modules_repeats_only_the_tests_that_it_affects(suite, checkout):
+    assert suite() == set()
+    assert suite("tests/a/test_alone.py") == {"house", "a/test_alone.py"}
+    assert "only the tests that were left" in checkout.table
+    assert suite("tests/a/test_base.py") == {"house", "a/test_base.py", "a/test_user.py", "b"}
+    assert suite("README.md") == {"house", "c/test_reader.py"}
+    assert suite("README.md", arguments=["tests"]) == set()
+    assert suite("README.md", "tests/a/helper.py") == suite("source.py") == set()
+
+
+def test_a_failed_test_is_repeated_until_it_passes_whatever_else_has_changed(suite, checkout):
+    suite(output="FAILED tests/a/test_user.py::test_it - no\n1 failed, 8 passed in 1s")
+    assert "a/test_user.py" in suite("tests/a/test_alone.py", output="failed to install")
+    assert checkout.states == ["FAILED"]
+    assert suite() == {"house", "a/test_user.py", "a/test_alone.py"}
+    assert checkout.states == ["passed"]
+    assert "earlier failures: 2" in checkout.table
+
+
+@pytest.mark.parametrize(
+    "output", ["3 passed in 1s\nfailed to install", "!!!!!!! Interrupted !!!\n1 failed, 3 passed"]
+)
+def test_all_tests_run_again_if_they_have_not_come_to_their_end(suite, output):
+    suite(output=output)
+    assert suite("README.md") == set()
 
 
 @pytest.mark.parametrize(
@@ -175,7 +236,7 @@ def test_variables_cannot_narrow_a_part(checkout, monkeypatch):
 
 def test_tests_that_the_machine_cannot_run_are_counted(checkout):
     checkout.check([noting("a", "echo 5 passed, 2 skipped; echo 9 passed, 1 skipped")])
-    assert "tests that this machine cannot run: 3" in checkout.table
+    assert "tests that this machine cannot run: 1" in checkout.table
 
 
 def test_the_parts_use_what_exists_and_leave_out_no_simulator():
