@@ -26,6 +26,7 @@ LOG_BYTES_MAX = 16 * 1024  # by default
 TERM_GRACE_S = 2.0  # from TERM to KILL, for the programs that jobs have started
 TERM_CHECK_S = 0.05
 PROCESS_INDEX = "COORD_PROCESS_INDEX"  # in the environment of a child
+INDEX_DIGITS = 8  # of that index in a request for a fork
 _LOG_BYTES_MIN = 512
 _CALL_LOGS_BYTES = 256 * 1024
 _LENGTH = struct.Struct(">I")

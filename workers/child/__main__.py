@@ -4,7 +4,7 @@ Started as `python -m coord.workers.child PARENT_PID APP MODULE,... [MEMORY_BYTE
 Jobs arrive on standard input. Answers are written to the original standard output, and the output
 of jobs goes to standard error. The child has no connection to the cluster. An exception in a job is
 an answer, too, and when the pipe closes, the process ends. With `--fork-server`, it only
-imports the application, and its forks do the rest.
+imports the application, and its forks do the rest. With `--template`, they also import it.
 """
 
 import gc
@@ -45,6 +45,7 @@ from coord.workers.child.process import (
 from coord.workers.child.program_output import capture_programs
 from coord.workers.child.programs import lead_group, terminate_programs
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
+from coord.workers.child.template import serve_as_template
 from coord.workers.child_protocol import Configure, NotLoaded, sendable
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
@@ -59,6 +60,9 @@ def main(arguments: list[str]) -> None:
     gc.enable()
     parent, app, include, *memory = (each for each in arguments if not each.startswith("--"))
     die_with_parent(int(parent), signal.SIGKILL)
+    if "--template" in arguments:
+        serve_as_template()
+        die_with_parent(int(parent), signal.SIGKILL)  # forks do not inherit that
     lead_group()
     # These signals may come from anywhere; only the worker decides what happens to a job. They get
     # a handler that does nothing, because programs started by jobs would inherit an ignored signal.

@@ -12,9 +12,7 @@ import signal
 import socket
 
 from coord.workers.child.channel import READ_BYTES, Channel
-from coord.workers.child_protocol import PROCESS_INDEX, Exited, Forked
-
-_INDEX_DIGITS = 8
+from coord.workers.child_protocol import INDEX_DIGITS, PROCESS_INDEX, Exited, Forked
 
 
 def serve_forks(channel: Channel) -> list[int]:
@@ -44,7 +42,7 @@ def _fork_on_request(requests: socket.socket, woken: socket.socket, channel: Cha
             woken.recv(READ_BYTES)
             _reap(children, channel)
             continue
-        index, pipes, _, _ = socket.recv_fds(requests, _INDEX_DIGITS, 3)
+        index, pipes, _, _ = socket.recv_fds(requests, INDEX_DIGITS, 3)
         if not pipes:
             is_open = False
             readable.unregister(requests)

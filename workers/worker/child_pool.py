@@ -219,9 +219,10 @@ class ChildPool:
         """
         if self._is_started:
             return
-        await self._start_child(concurrent=False)
-        await self._is_loaded.wait()
-        await asyncio.gather(*self._tasks)
+        async with self._launcher.first_children():
+            await self._start_child(concurrent=False)
+            await self._is_loaded.wait()
+            await asyncio.gather(*self._tasks)
         await asyncio.gather(*(child.imported() for child in self._children))
         if self._not_loaded:
             await self.stop()

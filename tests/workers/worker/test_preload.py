@@ -90,7 +90,7 @@ async def test_an_application_that_cannot_be_forked_is_imported(
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setenv("AT_IMPORT", left)
     monkeypatch.setattr(
-        "coord.workers.worker.launcher.log", log := structlog.testing.CapturingLogger()
+        "coord.workers.worker.fork_servers.log", log := structlog.testing.CapturingLogger()
     )
     async with working(store.client, APP, crew=PRELOAD):
         imported_in, ran_in, _ = await origin(store)

@@ -1,0 +1,19 @@
+"""Tells where its children come from; each leaves a file in the folder BIRTHS."""
+
+import json
+import os
+import sys
+from pathlib import Path
+
+from coord.workers import App
+
+app = App()
+Path(os.environ["BIRTHS"], str(os.getpid())).write_text(
+    json.dumps([os.environ["COORD_PROCESS_INDEX"], os.getppid(), "--template" in sys.argv])
+)
+
+
+@app.job
+def crash() -> None:
+    os.write(2, b"last words")
+    os._exit(7)
