@@ -1,9 +1,8 @@
 """The client side with libzmq: a DEALER socket to a node, and its connection events.
 
 For an event loop there are two descriptors (`filenos`): one for messages, one for link events.
-ZeroMQ signals both only on changes. So when either fires, call receive() until it returns less than
-requested, and then link_events(). After every send with pending(), do the same without waiting for
-a signal, because the send may have consumed it.
+ZeroMQ signals both only on changes, and any call on a socket may consume its signal. So whatever is
+left unread makes the channel due at once (`due_ms`), and `pending()` is asked after every send.
 """
 
 import math
@@ -51,8 +50,6 @@ class ZmqChannel:
         self._is_up = False
         self.closed = False
         self.signals_once = True
-        self.fault = ""  # libzmq does not report this
-        self.due_ms = math.inf  # done by libzmq's own thread
         self.refused_count = 0
         self.fault = ""  # ZeroMQ does not report why it cannot connect
         try:
@@ -60,6 +57,12 @@ class ZmqChannel:
         except Exception:
             self.close()
             raise
+
+    @property
+    def due_ms(self) -> float:
+        """0 while messages or events wait, else never: libzmq's own thread keeps the times."""
+        has_news = not self.closed and (self.pending() or self._link.has_reports)
+        return 0.0 if has_news else math.inf
 
     def filenos(self) -> tuple[int, int]:
         """Return the descriptors that become readable: (messages, link events). See above."""

@@ -57,6 +57,11 @@ class LinkMonitor:
         self._is_up = False
         self.fileno: int = self._monitor.socket.fileno()
 
+    @property
+    def has_reports(self) -> bool:
+        """Whether `take` has something to read."""
+        return is_ready(self._monitor.socket, POLLIN)
+
     def take(self) -> list[LinkEvent]:
         """Return what changed since the last call, in order."""
         changes = []

@@ -63,7 +63,7 @@ class ZmtpChannel:
     @property
     def due_ms(self) -> float:
         """When link_events() has something to do even if nothing is readable, in monotonic ms."""
-        # `receive` and `send` also notice changes, of which no descriptor tells afterwards.
+        # Each read or write can notice a change, of which no descriptor tells afterwards.
         return 0.0 if self._changes else self._outgoing.due_ms
 
     @property

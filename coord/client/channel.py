@@ -10,12 +10,13 @@ from coord.transport.settings import LinkSettings, TlsFiles
 class LoopChannel(ClientChannel, Protocol):
     """A connection to one node with descriptors for an event loop.
 
-    If `signals_once`, `receive` and `link_events` must be read until they are empty after each
-    wake-up, and after each send that leaves `pending()`.
+    A call can find news, such as a broken connection, of which no descriptor tells afterwards. The
+    channel is then due at once, so `due_ms` must be read after `receive`, after a `send` that
+    failed, and after the cork is taken off.
     """
 
     signals_once: bool
-    """Whether they do."""
+    """Whether a successful send can use up a message's signal, so `pending` must follow it."""
 
     @property
     def due_ms(self) -> float:

@@ -490,7 +490,7 @@ class Driver:
         if channel is None:
             return False
         if not channel.send(payload):
-            self._tend_in_time(address, channel)  # it may just have found the connection broken
+            self._tend_in_time(address, channel)
             return False
         if channel.signals_once and channel.pending():
             self._loop.call_soon(self._drain, address)
@@ -561,6 +561,7 @@ class Driver:
         self._flush_now(now_ms)
 
     def _tend_in_time(self, address: str, channel: LoopChannel) -> None:
+        """Follow `due_ms` after a call that may have found news; see `LoopChannel`."""
         tending = self._tending.get(address)
         if tending is None or channel.due_ms < tending[0]:
             self._tend_later(address, channel)
@@ -588,14 +589,15 @@ class Driver:
         if not self.is_running:
             return
         # A node that reads a claim together with the writes before it needs only one log entry.
-        corked = list(self._channels.values()) if self._core.has_claim_due(now_ms) else ()
-        for channel in corked:
+        corked = list(self._channels.items()) if self._core.has_claim_due(now_ms) else ()
+        for _, channel in corked:
             channel.cork(is_on=True)
         try:
             due_ms = self._core.flush(now_ms)
         finally:
-            for channel in corked:
+            for address, channel in corked:
                 channel.cork(is_on=False)
+                self._tend_in_time(address, channel)
         if due_ms and self._linger is None:
             self._linger = self._loop.call_later((due_ms - now_ms) / 1000.0, self._lingered)
         self._arm(now_ms)

@@ -1,0 +1,51 @@
+"""The driver reads the news of a channel that no descriptor tells of, without any other timer."""
+
+import asyncio
+import math
+
+import pytest
+
+from coord.client.client import Client
+from coord.client.core import ClientCore
+from coord.simulation.cluster.harness.instant_node import InstantChannel, InstantNode
+from coord.transport.base import LinkEvent
+from tests.coord.client.with_node import run
+
+
+@pytest.mark.parametrize("call", ["receive", "send", "uncork"])
+def test_a_break_that_only_a_call_notices_is_read(
+    call: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def script(client: Client, node: InstantNode) -> None:
+        await client.put("first")
+        (channel,) = node.channels
+        is_read = asyncio.Event()
+
+        def notice(during: str) -> None:
+            if during == call and not is_read.is_set():
+                channel.due_ms = 0.0
+
+        def receive(max_messages: int) -> list[bytes]:
+            notice("receive")
+            return InstantChannel.receive(channel, max_messages)
+
+        def send(payload: bytes) -> bool:
+            if call == "receive" or is_read.is_set():
+                return InstantChannel.send(channel, payload)
+            notice("send")
+            return call == "uncork"  # it was only queued
+
+        def link_events() -> list[LinkEvent]:
+            if channel.due_ms:
+                return []
+            channel.due_ms = math.inf
+            is_read.set()
+            return [LinkEvent.DOWN, LinkEvent.UP]
+
+        channel.receive, channel.send, channel.link_events = receive, send, link_events
+        channel.cork = lambda is_on: is_on or notice("uncork")
+        monkeypatch.setattr(ClientCore, "has_claim_due", lambda *_: call == "uncork")
+        await client.put("second")
+        await asyncio.wait_for(is_read.wait(), 30)
+
+    run(script, timeout_ms=30_000)
