@@ -553,13 +553,13 @@ body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVa
     "body", default=None
 )
 """The durable function whose body runs here; None in its steps, and in all other code."""
-_job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job", default=None)
+job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job", default=None)
 """Lets code that a job calls, such as a handle, find that job without being given its context."""
 
 
 def current_job() -> Context | None:
     """Return the context of the job that is calling; None outside of jobs."""
-    return _job_here.get()
+    return job_here.get()
 
 
 class part_of:
@@ -571,11 +571,11 @@ class part_of:
         self._job = job
 
     def __enter__(self) -> None:
-        self._before = _job_here.get()
-        _job_here.set(self._job)
+        self._before = job_here.get()
+        job_here.set(self._job)
 
     def __exit__(self, *_: object) -> None:
-        _job_here.set(self._before)
+        job_here.set(self._before)
 
 
 @contextmanager
@@ -588,7 +588,7 @@ def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
         job_id: the job it waits for.
         timeout_s: the time limit of the wait; without one, a warning is added to the log.
     """
-    job = _job_here.get()
+    job = job_here.get()
     if job is None:
         yield
         return

@@ -34,6 +34,7 @@ from coord.workers.app.context import (
     Running,
     Skip,
     Snooze,
+    job_here,
     part_of,
 )
 from coord.workers.app.function import queue_fault
@@ -139,10 +140,13 @@ class Runnable:
             NoRetry: the job is in the wrong queue, a hook has refused it, or an argument cannot be
                 decoded; likewise.
         """
-        if running.job.is_staged and named_results(running.job):
+        job = running.job
+        if job.group and job.is_staged and named_results(job):
             if self.is_async:
                 return self._call_with_results(running, args)
             args = self._wait(self._with_results(running, args))
+        if self.codecs is None and self.batch is None:
+            return self._call(running, args)
         return self._call_coded(running, args)
 
     async def _with_results(
@@ -191,7 +195,7 @@ class Runnable:
         """Return the context of an attempt, and the positional and named arguments."""
         if self.queues and (fault := queue_fault(running.name, self.queues, running.queue)):
             raise NoRetry(fault)
-        called = running.job.headers.get(MODULE, self.module) if self.module else ""
+        called = self.module and running.job.headers.get(MODULE, self.module)
         if called != self.module and (fault := namesake_fault(running.name, called, self.module)):
             raise NoRetry(fault)
         flow = self._signature.flow
@@ -220,9 +224,13 @@ class Runnable:
             context.is_coroutine = True
             return self._finish(context, partial(self._begin, running, positional, named))
         if not self.hooks:
-            with part_of(context):
-                self._report_start(running)
+            outer = job_here.set(context)  # as `part_of` does, which costs more than a short job
+            try:
+                if running.job.metered:
+                    self._report_start(running)
                 result = self._function(*positional, **named)
+            finally:
+                job_here.reset(outer)
             return self._finish(context, lambda: result) if is_coroutine(result) else result
         result = None  # if a hook suppresses an exception
         try:

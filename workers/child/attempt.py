@@ -530,7 +530,8 @@ class Execution:
 
     def call(self) -> object:
         """Call the job function; an async function returns a coroutine."""
-        self.raise_interruption()
+        if self.interruption is not None:
+            self.raise_interruption()
         pid = forks.pid
         try:
             return self.call_function()

@@ -7,6 +7,7 @@ has changed, because no later job repeats it. Processes forked by jobs handle si
 never answer for the job.
 """
 
+import functools
 import importlib
 import locale
 import logging
@@ -34,9 +35,10 @@ else:
     INTERRUPT = int(signal.SIGRTMIN)
     _UNUSUAL = set(range(signal.SIGRTMIN, signal.SIGRTMAX + 1))
 _SIGNALS = sorted(signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP} - _UNUSUAL)
+_signal = importlib.import_module("_signal")
 # signal.getsignal converts the results to enums, which takes fifty times as long.
-_handler_of: Callable[[int], Any] = importlib.import_module("_signal").getsignal
-# Likewise. All of this is checked after every job.
+_handler_of: Callable[[int], Any] = _signal.getsignal
+# Likewise; it is checked after every job.
 _locale: Callable[[int], str] = importlib.import_module("_locale").setlocale
 # Python's own dictionary of the environment; copying it for each job would be slow.
 _environment: Callable[[object], dict[bytes, bytes]] = attrgetter("environ._data")
@@ -65,6 +67,31 @@ class _Settings(NamedTuple):
         return cls(_environment(os).copy(), handlers, _locale(locale.LC_ALL), umask, folder)
 
 
+class _Setters:
+    """Notices calls of the functions that change Python's signal handlers and environment.
+
+    Comparing those tables would take longer than a short job. Native code does not write to them.
+    """
+
+    def __init__(self) -> None:
+        self.were_called = False
+        environ = type(os.environ)
+        setters = (_signal, "signal"), (environ, "__setitem__"), (environ, "__delitem__")
+        for owner, name in (*setters, (os, "reload_environ")):  # that one is new in Python 3.14
+            if hasattr(owner, name):
+                setattr(owner, name, self._noticed(getattr(owner, name)))
+
+    def _noticed(self, setter: Callable[..., object]) -> Callable[..., object]:
+        @functools.wraps(setter)
+        def noticed(*args: object) -> object:
+            try:
+                return setter(*args)
+            finally:  # not before, as another thread may be restoring
+                self.were_called = True
+
+        return noticed
+
+
 class ProcessState:
     """The state of a child after importing the application."""
 
@@ -78,9 +105,9 @@ class ProcessState:
         self._locale = locale.setlocale(locale.LC_ALL)
         self._handlers = list(map(_handler_of, _SIGNALS))
         self._loggers = LoggerSettings()
-        self._parts: tuple[Callable[[], None], ...] = (
-            streams.restore, self._restore_signals, self._restore_files,
-            self._restore_environment, self._loggers.restore,
+        self._setters = _Setters()
+        self._parts = (
+            streams.restore, self._restore_files, self._restore_locale, self._loggers.restore,
         )  # fmt: skip
         self._importing: set[int] = set()
         """The threads that are in an import."""
@@ -126,7 +153,11 @@ class ProcessState:
         """Undo the changes of jobs; a change that cannot be undone is logged and left."""
         if self._importing:  # its changes are not known yet
             return
-        for part in self._parts:
+        parts: tuple[Callable[[], None], ...] = self._parts
+        if self._setters.were_called:
+            self._setters.were_called = False
+            parts = (self._restore_signals, self._restore_environment, *parts)
+        for part in parts:
             try:
                 part()
             except Exception:
@@ -150,6 +181,8 @@ class ProcessState:
             for name, value in self._environment.items():
                 os.environb[name] = value
             time.tzset()
+
+    def _restore_locale(self) -> None:
         if _locale(locale.LC_ALL) != self._locale:
             locale.setlocale(locale.LC_ALL, self._locale)
 
