@@ -15,6 +15,7 @@ from typing import cast
 
 import msgspec
 from attrs import define, evolve, field
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, NotDone, Refused, error_from
@@ -221,7 +222,7 @@ def _limit_read(at: QueueKeys) -> Range:
 def limited(new: NewJob) -> NewJob:
     """Return the job with the limit of its queue added to its own."""
     limits = dict.fromkeys((*new.job.limits, queue_limit(new.queue)))
-    return msgspec.structs.replace(new, job=msgspec.structs.replace(new.job, limits=tuple(limits)))
+    return replace(new, job=replace(new.job, limits=tuple(limits)))
 
 
 def made_id(new: NewJob, put: TxnOpReply) -> JobId:
@@ -253,8 +254,8 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
         if _last_call(taken) > origin.revision and not is_apart:
             return has_it
         no_call_since = ops.modified(taken.key, "==", taken.mod_revision)
-        origin = msgspec.structs.replace(origin, compare=(*origin.compare, no_call_since))
-        new = msgspec.structs.replace(new, origin=origin)
+        origin = replace(origin, compare=(*origin.compare, no_call_since))
+        new = replace(new, origin=origin)
     if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
         return await _debounce(site, new, taken, found)
     if found is None or found.job is None or found.state not in WAITING or found.job.is_durable:
@@ -294,8 +295,8 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) 
     has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)
     fits = has_same_id and can_join(new.queue, found.job, job)
     if not fits or (found.state is State.READY and await may_cost_more(site, found.job, job)):
-        job = msgspec.structs.replace(job, limits=new.job.limits)  # those that are checked
-        return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
+        job = replace(job, limits=new.job.limits)  # those that are checked
+        return await _replace(site, replace(new, job=job), taken, found)
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
     move = _from_origin(site.places, new, move)
     if new.receipts:
@@ -317,7 +318,7 @@ async def _replace(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) -
     leaving: tuple[TxnOp, ...] = ()
     if found.job and found.job.is_staged:  # its stage would count a cancelled job as a failure
         leaving = (ops.delete(site.places.group_open(found.job.group) + found.id.encode()),)
-        found = evolve(found, job=msgspec.structs.replace(found.job, group=""))
+        found = evolve(found, job=replace(found.job, group=""))
     end = await cancelled(site, found, f"replaced by another {new.job.name}")
     end = Move(end.compare, (*end.ops, *leaving))
     if found.job and (until := found.job.unique_until_unix_ms):
@@ -348,7 +349,7 @@ async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> 
 #
 # If a taken key or a new limit concerns any of its jobs, the whole transaction fails. Those jobs
 # are then handled separately, and the others are sent again.
-class _Placed(msgspec.Struct, frozen=True):
+class _Placed(msgspec.Struct, frozen=True, gc=False):
     """A job, the index of its id in the result, and how it is enqueued.
 
     Jobs that differ only in their arguments share a move; `value` goes into its first put.
@@ -448,12 +449,10 @@ def _place_like(model: _Placed, at: int, new: NewJob) -> _Placed | None:
     if new.job.unique or new.note or new.receipts:
         return None
     # The model's options are stored, as an equal number may be of a type that was not checked.
-    job = msgspec.structs.replace(model.new.job, args=new.job.args)
-    if msgspec.structs.replace(model.new, job=job) != new or not _STR.issuperset(
-        map(type, job.args)
-    ):
+    job = replace(model.new.job, args=new.job.args)
+    if replace(model.new, job=job) != new or not _STR.issuperset(map(type, job.args)):
         return None
-    value = encode_job(msgspec.structs.replace(job, limits=model.limits))
+    value = encode_job(job if job.limits is model.limits else replace(job, limits=model.limits))
     return _Placed(at, new, model.move, value, model.keys_bytes, model.limits)
 
 
@@ -590,9 +589,11 @@ class _Batch:
         return chunk
 
     def _place(self, at: int, new: NewJob) -> _Placed:
-        limits, model = new.job.limits, None
-        with suppress(TypeError):  # they are not checked yet
+        limits = new.job.limits
+        try:
             model = self._models.get(limits)
+        except TypeError:  # they are not checked yet
+            model = None
         if model is None or (placed := _place_like(model, at, new)) is None:
             if len(self._models) == _MODELS_MAX:
                 self._models.clear()
