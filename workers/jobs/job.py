@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
@@ -284,7 +285,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
 
     def with_attempt(self, attempt: Attempt) -> "Job":
         """Return the job with one more failed attempt."""
-        return msgspec.structs.replace(self.with_run(attempt), tries=attempt.number)
+        return replace(self.with_run(attempt), tries=attempt.number)
 
     def with_run(self, run: Attempt) -> "Job":
         """Return the job with one more entry in its history, and no more attempts counted."""
@@ -292,9 +293,9 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         log_chars = sum(len(each.log) for each in history)
         for at, older in enumerate(history[:-1]):
             if log_chars > HISTORY_LOG_CHARS_MAX:  # whole logs go, as an encoded one has no end
-                history[at] = msgspec.structs.replace(older, log="")
+                history[at] = replace(older, log="")
                 log_chars -= len(older.log)
-        return msgspec.structs.replace(self, history=tuple(history))
+        return replace(self, history=tuple(history))
 
     def overdue_unix_ms(self, start_unix_ms: int) -> int:
         """Return when its total limit ends, for a run that starts at this time; 0 for never."""
@@ -464,12 +465,10 @@ def encode_ending(ending: JobOutcome) -> bytes:
 def encode_record(ending: JobOutcome, job: Job) -> bytes:
     """Return an ending as stored in place of its job, with what people look for in the job."""
     args = own_args(job.args)
-    record = msgspec.structs.replace(
-        ending, args=args, limits=job.limits, group=job.group, snoozes=job.snoozes
-    )
-    value = _json_or_nothing(record)
-    if not 0 < len(value) <= ARGS_KEPT_BYTES_MAX:
-        value = _json.encode(msgspec.structs.replace(record, args=_shortened(args)))
+    record = replace(ending, args=args, limits=job.limits, group=job.group, snoozes=job.snoozes)
+    if 0 < len(value := _json_or_nothing(record)) <= ARGS_KEPT_BYTES_MAX:
+        return value
+    value = _json.encode(replace(record, args=_shortened(args)))
     return value if len(value) <= VALUE_BYTES_MAX else encode_ending(ending)
 
 

@@ -16,7 +16,8 @@ from typing import Any, Protocol
 
 import msgspec
 import structlog
-from attrs import define, evolve
+from attrs import define
+from msgspec.structs import replace
 
 from coord.client.retrying import RETRY_S
 from coord.client.tasks import join
@@ -96,8 +97,7 @@ class CommitterOwner(Protocol):
         ...
 
 
-@define(eq=False)
-class _Entry:
+class _Entry(msgspec.Struct, eq=False):
     held: HeldJob
     verdict: Verdict
     alone: bool = False
@@ -165,8 +165,13 @@ class Committer:
 
         `owner.on_settled` is called with the result.
         """
-        held.job = attempts.released(held.job)
-        self._entries.append(_Entry(held, verdict))
+        self.settle_all([(held, verdict)])
+
+    def settle_all(self, verdicts: Iterable[tuple[HeldJob, Verdict]]) -> None:
+        """Like `settle`, for each of some jobs."""
+        for held, verdict in verdicts:
+            held.job = attempts.released(held.job)
+            self._entries.append(_Entry(held, verdict))
         self._quiet.clear()
         self.flush_soon()
 
@@ -298,7 +303,7 @@ class Committer:
     def _on_rows(self, entries: Collection[_Entry], done: list[bool]) -> list[Settlement]:
         """Return the results of the rows that were carried out, and send the others again."""
         failed = compress(entries, map(not_, done))
-        self._entries += [evolve(entry, is_fenced_out=True) for entry in failed]
+        self._entries += [replace(entry, is_fenced_out=True) for entry in failed]
         how = Settled.DONE
         return [(entry.held, entry.verdict, how) for entry in compress(entries, done)]
 
@@ -312,7 +317,7 @@ class Committer:
         elif how is Settled.STALE and (
             named := with_signals(self._places, answer, entry.held, entry.verdict)
         ):
-            self._entries.append(evolve(entry, verdict=named))
+            self._entries.append(replace(entry, verdict=named))
             return None
         else:
             result = entry.held, entry.verdict, how
@@ -417,7 +422,7 @@ def _contest(entry: _Entry, uniques: set[str]) -> bool:
     if not (isinstance(entry.verdict, End) and entry.verdict.spawned):
         return False
     own = {each.unique for each in entry.verdict.spawned if each.unique}
-    entry.verdict = msgspec.structs.replace(entry.verdict, contested=frozenset(own & uniques))
+    entry.verdict = replace(entry.verdict, contested=frozenset(own & uniques))
     uniques |= own
     return bool(entry.verdict.contested)
 

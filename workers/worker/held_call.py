@@ -4,14 +4,12 @@ from collections.abc import Iterator, Sequence
 from typing import Self
 
 import msgspec
-from attrs import Factory, define
 
 from coord.workers.child_protocol import Failed, Finished, Outcome, RunJob, log_bytes_max
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.worker.held_job import HeldJob
 
 
-@define(eq=False)
 class HeldCall(HeldJob):
     """A call; its `job` has only what its members share, the name and the time limits.
 
@@ -21,9 +19,9 @@ class HeldCall(HeldJob):
         called_off: the runs of members that are cancelled or past their total limit.
     """
 
-    members: list[HeldJob] = Factory(list)
-    outcomes: dict[int, Outcome] = Factory(dict)
-    called_off: set[int] = Factory(set)
+    members: list[HeldJob] = msgspec.field(default_factory=list)
+    outcomes: dict[int, Outcome] = msgspec.field(default_factory=dict)
+    called_off: set[int] = msgspec.field(default_factory=set)
 
     @classmethod
     def of(cls, members: Sequence[HeldJob], held_s: float) -> Self:

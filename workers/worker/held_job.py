@@ -9,7 +9,7 @@ from collections.abc import Callable
 from enum import Enum
 
 import msgspec
-from attrs import Factory, define, frozen
+from attrs import frozen
 
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
@@ -38,6 +38,7 @@ NOT_RESTARTED = "interrupted, because {}; it is not restartable"
 SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
 SKEW_MS_MAX = 1_000
 _NOTHING = msgspec.Raw(b"null")
+_DONE, _DEAD = State.DONE, State.DEAD  # looking up a member of an enum is slow
 
 
 def claim_of(kv: KeyValue) -> Claim:
@@ -45,8 +46,7 @@ def claim_of(kv: KeyValue) -> Claim:
     return kv.key, kv.create_revision
 
 
-@define(eq=False)
-class HeldJob:
+class HeldJob(msgspec.Struct, eq=False):
     """One claimed job.
 
     Attributes:
@@ -87,7 +87,7 @@ class HeldJob:
     run: int = 0
     started_unix_ms: int = 0
     cancel_reason: str | None = None
-    clocks: list[asyncio.TimerHandle] = Factory(list)
+    clocks: list[asyncio.TimerHandle] = []
     taken: tuple[Wanted, bytes] | None = None
     is_interrupted: bool = False
     is_overdue: bool = False
@@ -260,7 +260,7 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         if outcome.skipped:
             ending = msgspec.structs.replace(ending, skipped=outcome.skipped)
         if not outcome.pages:
-            return End(ending, spawned=outcome.spawned)
+            return End(ending, None, outcome.spawned)
         counts, pages = zip(*outcome.pages, strict=True)
         ending = msgspec.structs.replace(ending, pages=counts)
         return End(ending, spawned=outcome.spawned, pages=pages)
@@ -371,10 +371,7 @@ def _done(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: int) -> Jo
     if held.cancel_reason is not None:
         reason = held.cancel_reason or "no reason was given"
         log = f"{log}\nit succeeded although it was cancelled: {reason}".lstrip("\n")
-    return _ending(
-        held, State.DONE, worker, now_unix_ms,
-        log=log, result=result, result_msgpack=outcome.result_msgpack,
-    )  # fmt: skip
+    return _ending(held, _DONE, worker, now_unix_ms, "", log, result, outcome.result_msgpack)
 
 
 def _ending(
@@ -388,25 +385,15 @@ def _ending(
     result_msgpack: bytes = b"",
 ) -> JobOutcome:
     job = held.job
-    if state is State.DEAD and (warning := _undo_warning(held)):
+    if state is _DEAD and (warning := _undo_warning(held)):
         log = f"{log}\n{warning}".lstrip("\n")
+    attempt = held.attempt if held.started_unix_ms or state is _DEAD else 0
+    # By position, which takes half as long.
     return JobOutcome(
-        state=state,
-        name=job.name,
-        token=held.kv.create_revision,
-        attempt=held.attempt if held.started_unix_ms or state is State.DEAD else 0,
-        worker=worker,
-        result=result,
-        result_msgpack=result_msgpack,
-        cause=cause,
-        created_unix_ms=job.created_unix_ms,
-        started_unix_ms=held.started_unix_ms,
-        ended_unix_ms=now_unix_ms,
-        tags=job.tags,
-        log=log,
-        history=job.history,
+        state, job.name, held.kv.create_revision, attempt, worker, result, result_msgpack, cause,
+        job.created_unix_ms, held.started_unix_ms, now_unix_ms, job.tags, log, job.history,
         journal=() if held.flow is None else held.flow.left.lines,
-    )
+    )  # fmt: skip
 
 
 def _came_to_nothing(

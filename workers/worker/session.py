@@ -654,6 +654,7 @@ class WorkerSession:
         """Decide on the verdicts of attempts, and send them."""
         now_unix_ms = self._timer.now_unix_ms()
         finished = []
+        verdicts: list[tuple[HeldJob, Verdict]] = []
         for held, outcome in answers:
             if isinstance(outcome, Finished):
                 finished.append(held)
@@ -661,13 +662,17 @@ class WorkerSession:
                     self.breaker.on_success(held)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
-                self._settle(held, judge(held, outcome, self._name, now_unix_ms, self._draw))
-            elif isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
+                verdicts.append((held, judge(held, outcome, self._name, now_unix_ms, self._draw)))
+                continue
+            self._settle_all(verdicts)  # in order
+            verdicts = []
+            if isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
                 self._refuse_misfit(held, outcome)
             elif isinstance(outcome, Failed) and outcome.got_term:
                 self._spawn(self._judge_after_term(held, outcome, now_unix_ms))
             else:
                 self._on_unfinished(held, outcome, now_unix_ms)
+        self._settle_all(verdicts)
         self._counters.time_all(finished, now_unix_ms)
         self._dispatcher.dispatch_soon()
 
@@ -800,18 +805,32 @@ class WorkerSession:
 
     def _settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict; the slot of the job is free from now on."""
-        self._settling += 1
-        held.verdict = verdict
-        if self._in_capped:
-            self._in_capped.get(held.id.queue, set()).discard(held)
-        if held.job.limits and held.started_unix_ms and self._claiming:
-            self._kept.on_ended(held)
-        if held in self._records.pending:
-            self._records.after_write(held, partial(self._send_verdict, held, verdict))
-        else:
-            self._send_verdict(held, verdict)
-        if held.stage is not None:
-            self._stops.on_verdict(held, verdict)
+        self._settle_all([(held, verdict)])
+
+    def _settle_all(self, verdicts: Sequence[tuple[HeldJob, Verdict]]) -> None:
+        if not verdicts:
+            return
+        self._settling += len(verdicts)
+        at_once, staged = [], []
+        for pair in verdicts:
+            held, verdict = pair
+            held.verdict = verdict
+            if self._in_capped:
+                self._in_capped.get(held.id.queue, set()).discard(held)
+            if held.job.limits and held.started_unix_ms and self._claiming:
+                self._kept.on_ended(held)
+            if held in self._records.pending:
+                self._records.after_write(held, partial(self._send_verdict, *pair))
+            elif held.flow is not None:
+                self._send_verdict(*pair)
+            else:
+                at_once.append(pair)
+            if held.stage is not None:
+                staged.append(pair)
+        if at_once:
+            self._committer.settle_all(at_once)
+        for pair in staged:
+            self._stops.on_verdict(*pair)
         self._claimer.update_soon()  # after the committer, so that the claim shares its entry
 
     def _send_verdict(self, held: HeldJob, verdict: Verdict) -> None:
