@@ -51,11 +51,11 @@ from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, WORKER_STOPPED,
 from coord.workers.worker.launcher import Launcher
 from coord.workers.worker.settings import SLOTS_MAX, PoolSettings
 
-AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
-AHEAD_IN_CHILD_MAX = 128
+AHEAD_IN_CHILD_US = 4_000  # of work that waits in a child behind its running job
+AHEAD_IN_CHILD_MAX = 256
 IN_CHILD_MS_MAX = 1_000  # a job that waits in a child has started or is returned by then
 AHEAD_IN_WORKER_US = 20_000  # of work per slot that waits in the worker
-AHEAD_IN_WORKER_MAX = 512
+AHEAD_IN_WORKER_MAX = 1024  # enough to fill four children
 LOOKAHEAD = 32  # jobs that may wait for a process while async jobs behind them are claimed
 SHORT_US = 500_000  # the start of a longer job is always recorded first
 LONG_US = 100_000
