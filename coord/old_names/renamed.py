@@ -93,7 +93,9 @@ RENAMED: dict[str, str] = {
     "coord.workers.child.attempt": (
         "Attempt=Execution Execution.hear=request_stop Execution.tell_log=request_log"
     ),
-    "coord.workers.child.channel": "LOOK_S=POLL_S IDLE_LOOKS=IDLE_POLLS",
+    "coord.workers.child.channel": (
+        "LOOK_S=POLL_S IDLE_LOOKS=coord.workers.retired.listener:IDLE_LOOKS"
+    ),
     "coord.workers.child.concurrent": "serve_beside_each_other=serve_concurrently",
     "coord.workers.child.process": "mind_signals_in_forks=reset_signals_in_forks",
     "coord.workers.child.sequential": "KeptLoop=ReusedLoop",

@@ -2,20 +2,18 @@
 
 A running job must learn that it is cancelled, and waiting jobs can be taken back, so another thread
 has to read meanwhile. An idle child reads on the thread that runs the jobs, because passing a short
-job between threads would take longer than the job. For the same reason, the listener is not woken
-for each job of a stream. While short jobs keep coming, it checks regularly whether one has been
-running for a while, and starts to read only then. After a long job or a pause, it sleeps.
+job between threads would take longer than the job. For the same reason, the listener sleeps until
+a message arrives during a job, and reads it only if the main thread is still busy a moment later.
 """
 
-import contextlib
 import math
 import os
 import select
 import threading
 import time
 from collections.abc import Callable
-from queue import SimpleQueue
 from types import FrameType
+from typing import Any
 
 import msgspec
 
@@ -33,8 +31,7 @@ from coord.workers.child_protocol import (
 
 READ_BYTES = 64 * 1024  # the capacity of a pipe
 POLL_S = 0.01
-"""Interval of the checks; reading starts after a job has run for one to two intervals."""
-IDLE_POLLS = 2  # checks without a job, after which the listener sleeps until the next one
+"""How long the listener leaves the first message during a job to the main thread."""
 Take = Callable[[list[ToChild] | None], None]
 
 
@@ -130,80 +127,72 @@ class Listener:
             channel: the channel to read.
             take: called on the thread with messages, and with None when the worker has closed the
                 pipe.
-            pause: waits for so many seconds between two checks.
+            pause: waits for so many seconds.
         """
         self._channel = channel
         self._take = take
         self._pause = pause
         self._wanted = False
         self._ends = 0
-        self._is_dozing = False
-        # Not an Event, which the exception of a signal handler can leave locked or half set.
-        self._alarm: SimpleQueue[None] = SimpleQueue()
         self._reading = threading.Lock()
-        self._wake_fd, self._waker_fd = os.pipe()
-        os.set_blocking(self._wake_fd, False)
+        self._arrivals = _Arrivals(channel.fileno())
         threading.Thread(target=self._serve, name="channel", daemon=True).start()
 
     def begin(self) -> None:
-        """Start reading soon, unless `end` is called first."""
+        """Read what arrives from now on, unless `end` is called soon after it."""
         self._wanted = True
-        if self._is_dozing:
-            self._alarm.put(None)
+        self._arrivals.unmute()
 
     def end(self) -> None:
         """Stop reading; when this returns, `take` has returned for everything that was read."""
         self._wanted = False
         self._ends += 1
-        if not self._reading.acquire(blocking=False):
-            os.write(self._waker_fd, b"!")
-            self._reading.acquire()
-            self._forget_wake()
-        self._reading.release()
+        self._arrivals.mute()
+        with self._reading:
+            pass
 
     def _serve(self) -> None:
-        is_open, idle_polls = True, 0
-        while is_open:
-            if idle_polls == IDLE_POLLS:
-                self._doze()
-                idle_polls = 0
-            ends = self._ends
-            self._pause(POLL_S)
-            if self._ends != ends:
-                idle_polls = 0
-            elif not self._wanted:
-                idle_polls += 1
-            else:
-                with self._reading:
-                    is_open = self._read()
-                idle_polls = IDLE_POLLS  # beside so long a job, being woken costs little
+        ends = -1  # before the last pause: as long as it stays, the same work has outlasted that
+        while True:
+            self._arrivals.wait()
+            if ends != self._ends or not self._wanted:
+                ends = self._ends
+                self._pause(POLL_S)
+            with self._reading:
+                # The main thread may have read it meanwhile, and `end` must not wait for the next.
+                if self._wanted and ends == self._ends and self._arrivals.has_any():
+                    self._take(messages := self._channel.read())
+                    if messages is None:
+                        return
 
-    def _doze(self) -> None:
-        self._is_dozing = True
-        if not self._wanted:  # a `begin` before the line above did not wake this thread
-            self._alarm.get()
-        self._is_dozing = False
-        while not self._alarm.empty():  # each job until now has rung
-            self._alarm.get()
 
-    def _read(self) -> bool:
-        """Read until `end` is called; return whether the pipe is still open."""
-        ready = select.poll()
-        ready.register(self._channel.fileno(), select.POLLIN)
-        ready.register(self._wake_fd, select.POLLIN)
-        while self._wanted:
-            if any(fd == self._wake_fd for fd, _ in ready.poll()):
-                self._forget_wake()
-                continue
-            messages = self._channel.read()
-            self._take(messages)
-            if messages is None:
-                return False
-        return True
+class _Arrivals:
+    """Lets one thread wait until a pipe is readable.
 
-    def _forget_wake(self) -> None:
-        with contextlib.suppress(BlockingIOError):
-            os.read(self._wake_fd, 1)
+    With epoll, another thread can mute the pipe without waking that one. Elsewhere, and for the end
+    of the pipe, muting has no effect.
+    """
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._can_mute = hasattr(select, "epoll")  # gevent takes it away
+        self._poller: Any = getattr(select, "epoll", select.poll)()
+        self._poller.register(fd, select.POLLIN)
+        self.mute()
+
+    def mute(self) -> None:
+        if self._can_mute:
+            self._poller.modify(self._fd, 0)
+
+    def unmute(self) -> None:
+        if self._can_mute:
+            self._poller.modify(self._fd, select.POLLIN)
+
+    def wait(self) -> None:
+        self._poller.poll()
+
+    def has_any(self) -> bool:
+        return bool(self._poller.poll(0))
 
 
 add_old_names(__name__)

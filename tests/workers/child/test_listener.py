@@ -1,12 +1,15 @@
 """Who reads a child's pipe: the main thread while idle, the listener while a job runs."""
 
 import os
+import select
 import threading
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import attrs
 import pytest
 
+from coord.workers.child import channel
 from coord.workers.child.channel import POLL_S, Channel, Listener
 from coord.workers.child_protocol import Cancel, Recall, ToChild, pack
 
@@ -37,8 +40,10 @@ def at_once(_duration_s: float) -> None:
     """Look again without a pause."""
 
 
-@pytest.fixture
-def pipe() -> Iterator[Pipe]:
+@pytest.fixture(params=["epoll", "poll"])
+def pipe(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pipe]:
+    if request.param == "poll":
+        monkeypatch.setattr(channel, "select", SimpleNamespace(poll=select.poll, POLLIN=1))
     asked_fd, asks_fd = os.pipe()
     answers_fd = os.open(os.devnull, os.O_WRONLY)
     made = Pipe(Channel(asked_fd, answers_fd), asks_fd)
@@ -92,8 +97,8 @@ def test_it_reads_beside_a_job_that_runs_from_one_look_to_the_next(pipe: Pipe) -
 
     listener = Listener(pipe.channel, pipe.take, pause)
     listener.begin()
-    assert paused.acquire(timeout=DEADLINE_S)
     pipe.ask(Recall())
+    assert paused.acquire(timeout=DEADLINE_S)
     for _ in range(10):  # short ones: another runs at each look
         listener.end()
         listener.begin()
@@ -105,45 +110,49 @@ def test_it_reads_beside_a_job_that_runs_from_one_look_to_the_next(pipe: Pipe) -
     listener.end()
 
 
-def test_it_wakes_up_for_a_job_after_a_long_rest(pipe: Pipe) -> None:
-    dozing = threading.Semaphore(0)
-
-    class Telling(Listener):
-        """One that tells when it goes to sleep."""
-
-        def _doze(self) -> None:
-            dozing.release()
-            super()._doze()
-
-    listener = Telling(pipe.channel, pipe.take, at_once)
+def test_only_the_first_message_during_a_job_waits(pipe: Pipe) -> None:
+    pauses: list[float] = []
+    listener = Listener(pipe.channel, pipe.take, pauses.append)
+    listener.begin()
     for number in range(3):
-        assert dozing.acquire(timeout=DEADLINE_S)
-        listener.begin()
         pipe.ask(Cancel(number, ""))
         pipe.wait()
+    listener.end()
+    assert pauses == [POLL_S]
+
+
+def test_jobs_without_messages_never_wake_it(pipe: Pipe) -> None:
+    if not hasattr(channel.select, "epoll"):
+        pytest.skip("only epoll can be changed by another thread")
+    pauses: list[float] = []
+    listener = Listener(pipe.channel, pipe.take, pauses.append)
+    for _ in range(20):
+        pipe.ask(Recall())  # as the next job does, it arrives at an idle child
+        assert not pipe.news.acquire(timeout=0.001)
+        assert pipe.channel.read() == [Recall()]
+        listener.begin()
         listener.end()
-    assert len(pipe.taken) == 3
+    assert pauses == []
 
 
-def test_a_long_job_costs_one_look_and_none_follows_it(pipe: Pipe) -> None:
-    dozing = threading.Semaphore(0)
-    looks: list[object] = []
+def test_it_does_not_wait_for_a_message_that_the_main_thread_has_taken(pipe: Pipe) -> None:
+    paused, go_on = threading.Semaphore(0), threading.Semaphore(0)
 
-    class Telling(Listener):
-        def _doze(self) -> None:
-            looks.append("doze")
-            dozing.release()
-            super()._doze()
+    def pause(_duration_s: float) -> None:
+        paused.release()
+        go_on.acquire()
 
-    listener = Telling(pipe.channel, pipe.take, looks.append)
-    assert dozing.acquire(timeout=DEADLINE_S)
-    assert looks == [POLL_S, POLL_S, "doze"]
+    listener = Listener(pipe.channel, pipe.take, pause)
     listener.begin()
     pipe.ask(Recall())
-    pipe.wait()
-    listener.end()
-    assert dozing.acquire(timeout=DEADLINE_S)
-    assert looks[3:] == [POLL_S, "doze"]
+    assert paused.acquire(timeout=DEADLINE_S)
+    assert pipe.channel.read() == [Recall()]
+    go_on.release()
+    assert not pipe.news.acquire(timeout=0.05)
+    ending = threading.Thread(target=listener.end, daemon=True)
+    ending.start()
+    ending.join(DEADLINE_S)
+    assert not ending.is_alive()
 
 
 def test_the_end_of_the_pipe_is_told(pipe: Pipe) -> None:

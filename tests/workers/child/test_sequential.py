@@ -18,7 +18,8 @@ class Sent:
         self.messages.append(message)
 
 
-def test_each_of_several_recalls_read_together_is_answered():
+def test_each_of_several_recalls_read_together_is_answered(monkeypatch):
+    monkeypatch.setattr(sequential, "Listener", Mock())
     channel: Any = Sent()
     unused: Any = None
     runner = SequentialRunner(unused, channel, Configure(False), unused)
@@ -29,6 +30,7 @@ def test_each_of_several_recalls_read_together_is_answered():
 
 
 def test_jobs_that_have_waited_long_for_a_worker_that_stands_still_do_not_begin(monkeypatch):
+    monkeypatch.setattr(sequential, "Listener", Mock())
     channel, begun, now_s = Mock(), [], [0.0]
     unused: Any = None
     runner = SequentialRunner(unused, channel, Configure(False), Mock())
@@ -40,7 +42,6 @@ def test_jobs_that_have_waited_long_for_a_worker_that_stands_still_do_not_begin(
     monkeypatch.setattr(sequential, "time", Mock(monotonic=lambda: now_s[0]))
     monkeypatch.setattr(sequential, "signal", Mock())
     monkeypatch.setattr(runner, "_run", run)
-    monkeypatch.setattr(runner, "_listener", Mock())
     runner._take([RunJob(number, name, 1, b"") for number, name in enumerate("abcd", 1)])
     runner._take(None)
     runner.serve()
