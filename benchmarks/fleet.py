@@ -33,7 +33,7 @@ WAKE = "wake-100"
 WITH_GOAL = (*BESIDE_CELERY, *BESIDE_SMALLEST, WAKE)
 HEAD = (
     f"{'load':21}{'system':9}{'wait p50':>12}{'p95':>12}{'longest':>12}{'CPU/job':>11}"
-    f"{'writes':>8}{'workers':>9}{'busiest':>9}{'foreign cores':>15}"
+    f"{'wake-ups':>10}{'writes':>8}{'workers':>9}{'busiest':>9}{'foreign cores':>15}"
 )
 
 Found = dict[tuple[str, str], Figures]
@@ -63,7 +63,7 @@ def row(load: str, system: str, one: Figures) -> str:
     """Return one line of the table."""
     waits = "".join(f"{each:>9,.1f} ms" for each in (one.p50_ms, one.p95_ms, one.longest_ms))
     return (
-        f"{load:21}{system:9}{waits}{one.cpu_ms:>8.2f} ms{one.writes:>8.2f}"
+        f"{load:21}{system:9}{waits}{one.cpu_ms:>8.2f} ms{one.wakeups:>10.1f}{one.writes:>8.2f}"
         f"{one.workers_used:>9.0f}{one.busiest_share:>9.0%}{one.foreign_cores:>15.2f}"
     )
 

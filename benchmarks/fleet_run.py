@@ -41,6 +41,7 @@ PRODUCER_THREADS = 16  # so that a slow enqueue does not put off the next arriva
 WARM_SHARE = 0.15  # of the stream's length; its jobs are not counted
 STARTING_MAX = 2  # workers at a time, or a large fleet would choke the machine
 PEER, CLIENT, RELAY = 1, 2, 3  # the last digit of a server's ports
+_SLEEPS = re.compile(r"(?m)^voluntary_ctxt_switches:\s*(\d+)")
 
 
 class Run:
@@ -111,10 +112,11 @@ class Run:
         """Return the figures of the jobs of `load`."""
         self._settle()
         writes, began_s, machine_s = self._writes(), time.monotonic(), _machine_s()
-        others_s, own_s = self._others_s(), time.process_time()
+        wakeups, others_s, own_s = self._wakeups(), self._others_s(), time.process_time()
         lines = [line.split() for line in load()]
         self._settle()
         cpu_s = time.process_time() - own_s + self._others_s() - others_s
+        wakeups = self._wakeups() - wakeups
         foreign_cores = max(0, _machine_s() - machine_s - cpu_s) / (time.monotonic() - began_s)
         waits_ms = sorted(1000 * float(wait_s) for wait_s, _ in lines)
         by_worker, count = Counter(worker for _, worker in lines), len(lines)
@@ -123,6 +125,7 @@ class Run:
             p95_ms=waits_ms[count * 95 // 100],
             longest_ms=waits_ms[-1],
             cpu_ms=1000 * cpu_s / count,
+            wakeups=wakeups / count,
             writes=(self._writes() - writes) / count,
             workers_used=len(by_worker),
             busiest_share=max(by_worker.values()) / count,
@@ -139,6 +142,14 @@ class Run:
             with suppress(psutil.NoSuchProcess):  # then its parent has its time
                 used_s += sum(process.cpu_times()[:4]) if process.pid != self._relay_pid else 0
         return used_s
+
+    def _wakeups(self) -> int:
+        count, own = 0, psutil.Process()
+        for pid in {each.pid for each in (own, *own.children(recursive=True))} - {self._relay_pid}:
+            with suppress(FileNotFoundError, ProcessLookupError):
+                for thread in Path(f"/proc/{pid}/task").glob("*/status"):
+                    count += sum(map(int, _SLEEPS.findall(thread.read_text())))
+        return count
 
     def _take(self, path: Path, count: int) -> list[str]:
         """Wait until jobs have written so many lines, and remove the file."""

@@ -70,6 +70,8 @@ class Figures:
     longest_ms: float
     cpu_ms: float
     """For one job, in all processes: producer, servers, workers and their children."""
+    wakeups: float
+    """For one job: how often a thread of these processes slept. 0 except on Linux."""
     writes: float
     """For one job: coord's revisions, or the commands and transactions in the log of Redis."""
     workers_used: float

@@ -114,12 +114,12 @@ RUNS = (
     Run("etcd_clients watches --scale 0.002", "10 watches .*: 0 lost, # s", needs=ETCD),
     Run(
         "fleet queues-1 --seconds 0.2",
-        "queues-1 dramatiq # ms # ms # ms # ms # # #% # coord: CPU time of a job beside Celery",
+        "queues-1 dramatiq # ms # ms # ms # ms # # # #% # coord: CPU time of a job beside Celery",
         needs=(*CELERY, "import dramatiq", "import redis", "redis-server"), judges_speed=True,
     ),
     Run(
         "fleet members-3-delay --only other --other CHECKOUT --seconds 0.2",
-        "members-3-delay other # ms # ms # ms # ms # # #% #$",
+        "members-3-delay other # ms # ms # ms # ms # # # #% #$",
     ),
     Run(
         "flows --rounds 10",
