@@ -596,8 +596,7 @@ class Client(NodeCalls):
         return self._driver.has_ended(lease)
 
     def _sure_for_ms(self, lease: int) -> float:
-        ends = (kept.held_until_ms for kept in self._driver.kept_leases() if kept.lease == lease)
-        return max(0.0, next(ends, 0.0) - self._now_ms())
+        return self._driver.sure_for_ms(lease)
 
     def _now_ms(self) -> float:
         return self._driver.now_ms()

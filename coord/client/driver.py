@@ -423,6 +423,10 @@ class Driver:
         """Return the leases that are being renewed."""
         return self._core.leases.all()
 
+    def sure_for_ms(self, lease: int) -> float:
+        """Return for how long a lease surely stands."""
+        return max(0.0, self._core.leases.held_until_ms(lease) - self.now_ms())
+
     def second_connection(self) -> "Driver":
         """Return a driver for another event loop, with the same cluster and user."""
         # The members that it was given may have left the cluster since.

@@ -111,6 +111,11 @@ class LeaseKeeper:
         """When the first of them ends, unless it is renewed."""
         return min((kept.lost_at_ms for kept in self._kept.values()), default=NEVER_MS)
 
+    def held_until_ms(self, lease: int) -> float:
+        """Return when a lease ends unless it is renewed; 0 if it is not kept."""
+        kept = self._kept.get(lease)
+        return 0.0 if kept is None else kept.held_until_ms
+
     def has_ended(self, lease: int, now_ms: float) -> bool:
         """Return whether a lease has expired; after True, it stays so."""
         kept = self._kept.get(lease)

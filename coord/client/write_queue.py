@@ -20,7 +20,8 @@ class WriteQueue:
 
     def __init__(self, settings: Settings) -> None:
         self._ops_max, self._bytes_max = settings.pending_max, settings.pending_bytes_max
-        self._ops: list[WriteOp] = []
+        self.ops: list[WriteOp] = []
+        """The writes that wait; read-only."""
         self._sizes: list[int] = []
         self._waiters: list[Waiter | None] = []
         self._deadlines_ms: list[float] = []
@@ -28,11 +29,11 @@ class WriteQueue:
         self._soonest_ms = NEVER_MS
 
     def __len__(self) -> int:
-        return len(self._ops)
+        return len(self.ops)
 
     def is_large(self, ops: int) -> bool:
         """Whether at least `ops` writes or the bytes for a full frame are waiting."""
-        return len(self._ops) >= ops or self._size_bytes >= FRAME_BYTES_AIM
+        return len(self.ops) >= ops or self._size_bytes >= FRAME_BYTES_AIM
 
     def add(self, op: WriteOp, size_bytes: int, deadline_ms: float, waiter: Waiter) -> None:
         """Append one write.
@@ -40,9 +41,9 @@ class WriteQueue:
         Raises:
             Unavailable: the queue is full; nothing was added.
         """
-        if len(self._ops) >= self._ops_max or self._size_bytes >= self._bytes_max:
+        if len(self.ops) >= self._ops_max or self._size_bytes >= self._bytes_max:
             raise error_from(ErrorCode.TOO_MANY_REQUESTS, "this client's queue is full")
-        self._ops.append(op)
+        self.ops.append(op)
         self._sizes.append(size_bytes)
         self._waiters.append(waiter)
         self._deadlines_ms.append(deadline_ms)
@@ -52,7 +53,7 @@ class WriteQueue:
 
     def put_back(self, op: WriteOp, deadline_ms: float, waiter: Waiter) -> None:
         """Put back a write in front of all others."""
-        self._ops.insert(0, op)
+        self.ops.insert(0, op)
         self._sizes.insert(0, _UNSIZED_BYTES)
         self._waiters.insert(0, waiter)
         self._deadlines_ms.insert(0, deadline_ms)
@@ -61,18 +62,18 @@ class WriteQueue:
 
     def take(self, most: int) -> tuple[list[WriteOp], list[Waiter | None], list[float]]:
         """Remove 1 to `most` writes from the front, up to about the size of a frame."""
-        count = min(most, len(self._ops))
+        count = min(most, len(self.ops))
         if self._size_bytes > FRAME_BYTES_AIM:
             count = self._count_within(FRAME_BYTES_AIM, count)
         if self._size_bytes > _FEW_BYTES:
             # A node applies a frame as a whole, while others wait.
-            while count > 1 and (work := work_of(self._ops[:count])) > limits.FRAME_OPS_MAX:
+            while count > 1 and (work := work_of(self.ops[:count])) > limits.FRAME_OPS_MAX:
                 count = max(count * limits.FRAME_OPS_MAX // work, 1)
-        taken = self._ops[:count], self._waiters[:count], self._deadlines_ms[:count]
+        taken = self.ops[:count], self._waiters[:count], self._deadlines_ms[:count]
         self._size_bytes -= sum(self._sizes[:count])
-        del self._ops[:count], self._sizes[:count]
+        del self.ops[:count], self._sizes[:count]
         del self._waiters[:count], self._deadlines_ms[:count]
-        if not self._ops:
+        if not self.ops:
             self._soonest_ms = NEVER_MS
         return taken
 
@@ -94,7 +95,7 @@ class WriteQueue:
         if now_ms < self._soonest_ms:
             return
         error = late_error(False, explain())
-        rows = list(zip(self._ops, self._sizes, self._waiters, self._deadlines_ms, strict=True))
+        rows = list(zip(self.ops, self._sizes, self._waiters, self._deadlines_ms, strict=True))
         self._clear()
         for op, size_bytes, waiter, deadline_ms in rows:
             if deadline_ms <= now_ms:
@@ -110,7 +111,7 @@ class WriteQueue:
             fail(waiter, error)
 
     def _clear(self) -> None:
-        self._ops.clear()
+        self.ops.clear()
         self._sizes.clear()
         self._waiters.clear()
         self._deadlines_ms.clear()

@@ -87,7 +87,7 @@ class WriteLane:
 
     @property
     def _has_unsent(self) -> bool:
-        return bool(self._queue or self._renewals or self.reserved)
+        return bool(self._queue.ops or self._renewals.ops or self.reserved.ops)
 
     @property
     def _is_full(self) -> bool:
@@ -123,7 +123,8 @@ class WriteLane:
                 if now_ms < due_ms and not self._renewals.is_large(LINGER_OPS):
                     return due_ms
             may_write = now_ms >= self._hold_until_ms and not self._is_full
-            wrote = may_write and self._pack(self.reserved or self._queue, FLIGHT_OPS_MAX, now_ms)
+            queue = self.reserved if self.reserved.ops else self._queue
+            wrote = may_write and self._pack(queue, FLIGHT_OPS_MAX, now_ms)
             if not self._pack(self._renewals, limits.WRITER_PENDING_MAX, now_ms) and not wrote:
                 break
             self._flushed_ms = now_ms
@@ -149,7 +150,7 @@ class WriteLane:
 
     def _pack(self, queue: WriteQueue, numbers_max: int, now_ms: float) -> bool:
         """Send a frame from a queue, unless it is empty or `numbers_max` numbers are in use."""
-        if not queue:
+        if not queue.ops:
             return False
         # The store keeps every answer from the oldest open write on, so all of these count.
         unanswered_from = next(iter(self._packets), self._next_seq)

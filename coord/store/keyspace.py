@@ -169,7 +169,8 @@ class Keyspace:
 
     def count(self, low: bytes, high: bytes | None) -> int:
         """Return the number of current keys in [low, high)."""
-        return self.live.count(low, high) + self.packed.count_of(low, high)
+        packed = self.packed.count_of(low, high) if self.packed.count else 0
+        return self.live.count(low, high) + packed
 
     def first(self, low: bytes, high: bytes | None, limit: int) -> list[KeyValue]:
         """Return the first `limit` current keys of [low, high)."""

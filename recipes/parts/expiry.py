@@ -64,16 +64,25 @@ class ExpiryLeases:
             CoordError: no lease could be created.
         """
         kept_ms = ttl_class(min(max(ttl_ms, 1), _KEPT_MS_MAX))
-        async with self._turn:
-            used = self._used.get(kept_ms)
-            # Before the grant, so that a slow answer cannot shorten the life of the last keys.
-            now_unix_ms = self._timer.now_unix_ms()
-            if used is None or now_unix_ms >= used.until_unix_ms or used.keys >= KEYS_MAX:
-                use_ms = kept_ms // 10
-                granted = await self._client.grant(kept_ms + use_ms)
-                used = self._used[kept_ms] = _Used(granted.lease, now_unix_ms + use_ms)
-            used.keys += endings or keys
-            return used.lease
+        if (used := self._usable(kept_ms)) is None:
+            async with self._turn:
+                used = self._usable(kept_ms) or await self._grant(kept_ms)
+        used.keys += endings or keys
+        return used.lease
+
+    def _usable(self, kept_ms: int) -> _Used | None:
+        used = self._used.get(kept_ms)
+        if used and self._timer.now_unix_ms() < used.until_unix_ms and used.keys < KEYS_MAX:
+            return used
+        return None
+
+    async def _grant(self, kept_ms: int) -> _Used:
+        use_ms = kept_ms // 10
+        # Before the grant, so that a slow answer cannot shorten the life of the last keys.
+        until_unix_ms = self._timer.now_unix_ms() + use_ms
+        granted = await self._client.grant(kept_ms + use_ms)
+        used = self._used[kept_ms] = _Used(granted.lease, until_unix_ms)
+        return used
 
     async def retrying(self, write: Callable[[], Awaitable[R]]) -> R:
         """Return the result of `write`; if the store has lost a lease, call it once more.

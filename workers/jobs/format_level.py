@@ -93,7 +93,8 @@ class FormatLevel:
         Raises:
             Refused: a worker of a lower level is running; the message names the field.
         """
-        if newest := max(newer_parts(unlike(records)), default=None):
+        looked_at = records[0] if len(records) == 1 else unlike(records)
+        if newest := max(newer_parts(looked_at), default=None):
             await self.require(*newest)
 
 

@@ -240,17 +240,24 @@ class JobClaimer:
         if room <= 0 or not self._ranks:
             return Demand()
         most, fitting = self._owner.room_by_queue(), self._owner.room_in_calls()
+        ranks = self._ranks_until_released(most)
+        if self._settings.excluded_queues:  # they are the last rank, which is never asked for
+            ranks = ranks or len(self._sources.ranks) - 1
+        if not (most or fitting):
+            return Demand(room, ranks)
         bounds = [
             (f"{each}/".encode(), min(fitting.get(each, 0), self._most), self._capped(each, most))
             for each in {**most, **fitting}
         ]
-        # Jobs that a gate has released are claimed apart, and later queues wait for them.
-        lefts, unread = self._announcements.left, islice(self._announcements.unread, 1)
-        releasing = (it for it, left in lefts.items() if left.has_released and most.get(it, 1) > 0)
-        ranks = min((self._rank(each) + 1 for each in (*releasing, *unread)), default=0)
-        if self._settings.excluded_queues:  # they are the last rank, which is never asked for
-            ranks = ranks or len(self._sources.ranks) - 1
         return Demand(room, ranks, tuple(bounds[:CLAIM_SOURCES_MAX]))
+
+    def _ranks_until_released(self, most: Mapping[str, int]) -> int:
+        """Jobs that a gate has released are claimed apart, and later queues wait for them."""
+        lefts, unread = self._announcements.left, self._announcements.unread
+        if not (lefts or unread):
+            return 0
+        releasing = (it for it, left in lefts.items() if left.has_released and most.get(it, 1) > 0)
+        return min((self._rank(each) + 1 for each in (*releasing, *islice(unread, 1))), default=0)
 
     def _capped(self, queue: str, most: Mapping[str, int]) -> int:
         return max(0, min(most.get(queue, CLAIM_MAX), self._most))

@@ -257,6 +257,16 @@ class Dispatcher:
         self._pool.take_back()
         self._pool.watch_loops()
         self._pool.watch_memory()
+        if self._has_waiting:
+            self._review_waiting()
+        if self._has_waiting or self._pool.running:
+            self.sweep_later()
+
+    @property
+    def _has_waiting(self) -> bool:
+        return any(self._lines) or bool(self._gatherer.calls)
+
+    def _review_waiting(self) -> None:
         self._review_separated()
         self.dispatch()
         self._return(self._waiting_too_long())
@@ -267,8 +277,6 @@ class Dispatcher:
             self.put_back(held)
         while self.suspects.waiting and self.suspects.waiting[0].held_s < long_ago_s:
             self._defer(self.suspects.waiting.popleft())
-        if any(self._lines) or self._gatherer.calls or self._pool.running:
-            self.sweep_later()
 
     def _review_separated(self) -> None:
         """Admit those whose way is clear. The others soon try again, on any worker."""

@@ -422,12 +422,12 @@ class WorkerSession:
         """
         if not self._claiming or not self._pool.is_ready or self.is_in_doubt:
             return 0
-        ahead = self._run_times.ahead(self._pool.slots)
-        if self._is_recording:
-            ahead = min(ahead, AHEAD_OF_RECORDS * self._pool.slots)
+        ahead = 0
+        if has_backlog and not (self._kept.count or self._pool.is_stalled):
+            ahead = self._run_times.ahead(self._pool.slots)
+            if self._is_recording:
+                ahead = min(ahead, AHEAD_OF_RECORDS * self._pool.slots)
         free, waiting = self._free_slots - self._kept.count, len(self._dispatcher.backlog)
-        if self._kept.count or self._pool.is_stalled or not has_backlog:
-            ahead = 0
         is_behind = (waiting and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not ahead:
             return 0
