@@ -280,7 +280,7 @@ class Listener:
 
     # --- reading ----------------------------------------------------------------------------
 
-    def _on_ready(self, connection: Connection, state: int) -> None:
+    def _on_ready(self, connection: Connection, state: int) -> bool:
         if state & WRITABLE:
             self._flush_one(connection)
         if state & ~WRITABLE:
@@ -296,15 +296,16 @@ class Listener:
                 self._read_on(first, now_ms)
                 if unread:
                     now_ms = monotonic_ms()
+        return not state & WRITABLE and connection.route in self.routes
 
-    def _on_tls_ready(self, connection: Connection, state: int) -> None:
+    def _on_tls_ready(self, connection: Connection, state: int) -> bool:
         if connection.is_ready:
-            self._on_ready(connection, state)
-            return
+            return self._on_ready(connection, state)
         if state & WRITABLE:
             self._flush_one(connection)
         if state & ~WRITABLE:
             self._handshakes.add(connection)
+        return False
 
     def _may_read(self, now_ms: float) -> bool:
         return (

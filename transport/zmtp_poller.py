@@ -23,8 +23,11 @@ _TEND_MS = 10.0
 _has_arrived = attrgetter("has_arrived")
 _yield = getattr(os, "sched_yield", lambda: None)
 
-OnReady = Callable[[int], None]
-"""Called with the events of a descriptor, as poll flags."""
+OnReady = Callable[[int], bool | None]
+"""Called with the events of a descriptor, as poll flags.
+
+Returns True if they mean nothing to the owner of the poller, unless a part now `has_arrived`.
+"""
 
 
 def monotonic_ms() -> float:
@@ -122,7 +125,7 @@ class Poller:
         if part in self._parts:
             self._parts.remove(part)
 
-    def wait(self, timeout_ms: float, look_ms: float = 0.0) -> None:
+    def wait(self, timeout_ms: float, look_ms: float = 0.0) -> bool:
         """Wait until data has arrived, wake() was called, or the timeout has passed.
 
         It first sends queued data. It may return early without a reason.
@@ -131,6 +134,9 @@ class Poller:
             timeout_ms: 0 does not wait; rounded up to whole milliseconds.
             look_ms: how long to poll before sleeping, while yielding to other threads of this
                 processor. Waking a sleeping processor takes longer than an answer from a peer.
+
+        Returns:
+            False if the transport has handled all that came by itself, as it does heartbeats.
         """
         self.round += 1
         for part in self._parts:
@@ -146,11 +152,12 @@ class Poller:
         else:
             ready = self._spin(min(look_ms, timeout_ms)) if look_ms > 0 else []
             ready = ready or poll(math.ceil(timeout_ms) / 1000)
-        on_ready = self._on_ready
+        on_ready, is_for_owner = self._on_ready, not ready
         for descriptor, state in ready:
             callback = on_ready.get(descriptor)
-            if callback is not None:  # an earlier callback may have removed it
-                callback(state)
+            if callback is None or not callback(state):  # an earlier one may have removed it
+                is_for_owner = True
+        return is_for_owner or any(map(_has_arrived, self._parts))
 
     def _spin(self, duration_ms: float) -> list[tuple[int, int]]:
         poll, until_s = self._inner.poll, time.perf_counter() + duration_ms / 1000

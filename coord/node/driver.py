@@ -180,6 +180,8 @@ class Node:
         self._busy_ticks = 0  # passed in long operations or sleep; only the core knows of them yet
         self._idle_from_tick = _QUIET_TICKS
         self._skipped_ticks = 0  # the next ones, for which an idle node does not wake
+        self._last_slow_tick = 0
+        self._rests_until_tick = 0  # no slow tick is needed before, even if a greeting wakes it
         self._spared_by = 0
         self._checked_bytes = 0
         self.expects_more = False
@@ -270,10 +272,11 @@ class Node:
         frontend.go_on(now_ms)
         index = self._applier.index
         self.expects_more = bool(received) or index != applied or index < self.core.last_index
+        self._rests_until_tick = 0
         if self.expects_more:
             self._idle_from_tick = self._ticks + _QUIET_TICKS
         elif self._ticks >= self._idle_from_tick:
-            self._skipped_ticks = self._needless_ticks(now_ms)
+            self._plan_sleep(now_ms)
         ended_ms = self._clock.now_ms()
         group.turns.record(ended_ms - now_ms, ended_ms)
 
@@ -325,16 +328,17 @@ class Node:
             elif frame.cluster == self._settings.cluster and frame.to == self._settings.node:
                 self._frontend.on_peer_frame(frame)
 
-    def _needless_ticks(self, now_ms: float) -> int:
-        """Return how many of the next ticks would only be counted."""
+    def _plan_sleep(self, now_ms: float) -> None:
+        """Skip those of the next ticks that would only be counted."""
         tick_ms, needs_ticks = self._settings.tick_ms, self._replica.needs_ticks
         if not self.leader or needs_ticks(now_ms + 2 * _SLEEP_TICKS_MAX * tick_ms):
-            return 0
+            return
         if self._rests_alone():
             ticks = self._ticks_until_checks()
             if not needs_ticks(now_ms + _LEASE_SLEEPS * ticks * tick_ms):
-                return ticks - 1
-        return min(self.core.ticks_until_due, _SLEEP_TICKS_MAX) - 1
+                self._skipped_ticks, self._rests_until_tick = ticks - 1, self._ticks + ticks
+                return
+        self._skipped_ticks = min(self.core.ticks_until_due, _SLEEP_TICKS_MAX) - 1
 
     def _rests_alone(self) -> bool:
         """Whether nobody awaits its heartbeats, and a slow tick has seen its last work."""
@@ -364,13 +368,16 @@ class Node:
     def _pass_time(self, now_ms: float) -> None:
         if now_ms - self._last_tick_ms < self._settings.tick_ms and not self._busy_ticks:
             return
-        before = self._ticks
+        before = self._last_slow_tick
         self._ticks += self._busy_ticks + self._tick(now_ms)
         self._busy_ticks = 0
         self._consensus.send_commits(to_all=True)
         applied_bytes = self._applier.applied_bytes
-        is_slow_tick = before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
+        is_slow_tick = self._ticks >= self._rests_until_tick and (
+            before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
+        )
         if is_slow_tick:
+            self._last_slow_tick = self._ticks
             self._group.tick(before, self._ticks, now_ms)
             self._frontend.tick(before, self._ticks, now_ms)
             self._see_to_alarms(now_ms)

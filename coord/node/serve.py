@@ -313,21 +313,20 @@ class _Process:
     # --- serving ----------------------------------------------------------------------------
 
     def _loop(self, node: Node, on_ready: Callable[[], None] | None) -> None:
-        wait, clock, affinity = self._transport.poller.wait, self._clock, self._affinity
+        clock, affinity = self._clock, self._affinity
         is_checked = False
         spin_until_ms = 0.0
         while not self._stop.asked and not node.departure and self._failure is None:
-            now_ms = clock.now_ms()
-            wait(node.next_wake_ms() - now_ms, spin_until_ms - now_ms if affinity.is_calm else 0.0)
+            self._wait(node.next_wake_ms(), spin_until_ms if affinity.is_calm else 0.0)
             began_ms = clock.now_ms()
             node.turn()
             ended_ms = clock.now_ms()
             if node.expects_more:
                 spin_until_ms = ended_ms + _SPIN_MS
+                affinity.check(began_ms)  # to an idle member, its processor does not matter
             took_ms = ended_ms - began_ms
             if took_ms > _STALL_MS:
                 self._report("slow turn", {"took_ms": round(took_ms, 1)})
-            affinity.check(began_ms)
             self._turn_away()
             if on_ready is not None and node.leader:
                 on_ready()
@@ -336,6 +335,13 @@ class _Process:
                 is_checked = True
                 if warning := (with_users if node.wants_log_ins else without_users)(self._config):
                     self._log.warning(warning)
+
+    def _wait(self, until_ms: float, spin_until_ms: float) -> None:
+        """Wait until the node has something to do; a heartbeat of the transport is not enough."""
+        wait, now_ms = self._transport.poller.wait, self._clock.now_ms()
+        while not wait(until_ms - now_ms, spin_until_ms - now_ms) and not self._refusals:
+            if (now_ms := self._clock.now_ms()) >= until_ms:
+                return
 
     def _turn_away(self) -> None:
         """Log refused messages, and answer if possible."""

@@ -115,7 +115,6 @@ class Group:
         troubles, vitals, core = self._degradation, self.vitals, self._consensus.core
         if self._replica.chores.space_check_due(now_ms):
             free_bytes = self._storage.free_bytes()
-            self._storage.check()
             vitals.sample(now_ms, free_bytes)
             vitals.record_store(self._replica.applying.store, now_ms)
             machine = vitals.machine()
@@ -123,6 +122,7 @@ class Group:
             troubles.check_links(core.membership, vitals.links.lossy, now_ms)
             troubles.check_space(free_bytes)
             self._replica.saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now
+            self._storage.check()  # last, because its thread competes for the interpreter lock
         troubles.check_writes(*core.writes, now_ms)
         troubles.check_connections(self._accepts(), now_ms)
         lagging = self.duties.lagging
