@@ -3,9 +3,11 @@
 This keeps the start of commands fast. Type checkers read `__init__.pyi`, which `make api` writes.
 """
 
+import gc
 import importlib
 import sys
 from collections.abc import Callable, Mapping
+from types import ModuleType
 
 
 def lazy_names(
@@ -23,10 +25,21 @@ def lazy_names(
         home = homes.get(name)
         if home is None:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(home), name)
+        return getattr(import_quickly(home), name)
 
     vars(sys.modules[package])["__dir__"] = public_dir(package)
     return sorted(homes), find
+
+
+def import_quickly(name: str) -> ModuleType:
+    """Import a module of coord without garbage collections, which would find nothing."""
+    if name in sys.modules or not gc.isenabled():
+        return importlib.import_module(name)
+    gc.disable()
+    try:
+        return importlib.import_module(name)
+    finally:
+        gc.enable()
 
 
 def public_dir(module: str) -> Callable[[], list[str]]:

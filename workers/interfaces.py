@@ -5,11 +5,11 @@ The asyncio client of coord has them, and so has the local client of the tests.
 
 from typing import TYPE_CHECKING, Protocol, cast, runtime_checkable
 
-from coord.auth.records import Permission
 from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply
 from coord.recipes.parts.interfaces import SessionStore
 
 if TYPE_CHECKING:
+    from coord.auth.records import Permission
     from coord.client.client import Client
 
 
@@ -23,7 +23,7 @@ async def user_of(client: object) -> str:
     return await client.whoami() if isinstance(client, _KnowsItsUser) else ""
 
 
-async def permissions_of(client: object) -> tuple[Permission, ...]:
+async def permissions_of(client: object) -> tuple["Permission", ...]:
     """Return the permissions of a client's user; none if it has no user."""
     user = await user_of(client)
     return await cast("Client", client).auth.permissions(user) if user else ()

@@ -5,15 +5,17 @@ machine can read.
 """
 
 from collections.abc import Mapping, MutableMapping
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 import attrs
 
 from coord.auth.names import normal_name
-from coord.auth.tokens import Token, parse
 from coord.errors import ErrorCode, Misuse
 from coord.process.text_files import lasting_path, read_text_file
 from coord.transport.settings import TlsFiles
+
+if TYPE_CHECKING:
+    from coord.auth.tokens import Token
 
 USER = "COORD_USER"
 PASSWORD = "COORD_PASSWORD"
@@ -69,7 +71,7 @@ class Credentials:
 
     user: str = ""
     password: str = attrs.field(default="", repr=False)
-    token: Token | None = None
+    token: "Token | None" = None
     """Logs the user in instead of a password."""
     password_file: str = ""
     """Where the password came from, if it can be read again."""
@@ -111,6 +113,8 @@ def credentials_from(access: Access, environment: Mapping[str, str]) -> Credenti
     if text is None and user is None:
         text = environment.get(TOKEN) or None
     if text is not None:
+        from coord.auth.tokens import parse  # slow to import, and few clients have a token
+
         token = parse(text)
         return Credentials(token.user, token=token)
     user = environment.get(USER, "") if user is None else user

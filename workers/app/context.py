@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
 from functools import cached_property
-from typing import Any, ClassVar, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import msgspec
 from attrs import frozen
@@ -27,7 +27,9 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.limit_names import limit_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
-from coord.workers.jobs.waits import Told
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.waits import Told
 
 
 class Retry(Exception):
@@ -530,13 +532,13 @@ class DurableContext(Context):
 
     def endings_recorded(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
-    ) -> Iterator[list[Told]]:
+    ) -> Iterator[list["Told"]]:
         """Like `JobStore.endings`, without a slot; in one batch and in order, unless `as_ended`."""
         raise self._other_kind()
 
     def endings_recorded_async(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
-    ) -> AsyncIterator[list[Told]]:
+    ) -> AsyncIterator[list["Told"]]:
         """See `endings_recorded`."""
         raise self._other_kind()
 

@@ -23,31 +23,28 @@ from coord.client.event_loop import refuse_to_stop_loop
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
-from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, refuse_in_body, report_wait
-from coord.workers.app.driven import driven
 from coord.workers.app.habits import OF_HANDLE, missing_attribute
 from coord.workers.app.timeouts import explained
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.jobs.job import JobId, JobOutcome
-from coord.workers.jobs.lookup import JobStatus, find_moved
-from coord.workers.jobs.published import (
-    DEFAULT_STREAM,
-    StreamItem,
-    follow_state,
-    follow_stream,
-    read_state,
-)
+from coord.workers.jobs.names import DEFAULT_STREAM
 from coord.workers.jobs.states import State
-from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.waits import Told, time_limit
+
+# What needs the job store is imported on first use, so that declaring jobs is quick.
+if TYPE_CHECKING:
+    from coord.recipes.progress import Progress
+    from coord.workers.jobs.lookup import JobStatus
+    from coord.workers.jobs.published import StreamItem
+    from coord.workers.jobs.store import JobStore
+    from coord.workers.jobs.waits import Told
 
 R = TypeVar("R")
 T = TypeVar("T")
-Reach = Callable[[], Awaitable[JobStore]]
+Reach = Callable[[], Awaitable["JobStore"]]
 """Returns a job store, which it may have to connect first."""
 
 
@@ -56,7 +53,7 @@ class AsyncJobHandle(Generic[R]):
 
     def __init__(
         self,
-        store: JobStore | Reach,
+        store: "JobStore | Reach",
         job_id: JobId,
         returns: Any = Any,
         *,
@@ -74,12 +71,14 @@ class AsyncJobHandle(Generic[R]):
         def __getattr__(self, name: str) -> Any:
             return missing_attribute(self, name, OF_HANDLE)
 
-    async def status(self) -> JobStatus:
+    async def status(self) -> "JobStatus":
         """Return the current state of the job.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
+        from coord.workers.jobs.lookup import find_moved
+
         return await find_moved((await self._reached()).site, self.id)
 
     async def wait(
@@ -100,6 +99,8 @@ class AsyncJobHandle(Generic[R]):
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         if (body := body_here.get()) is not None:
             return _only([told async for told in body.endings_recorded_async([self.id], timeout_s)])
+        from coord.workers.jobs.waits import time_limit
+
         store = await self._reached()
         with report_wait(str(self.id), timeout_s):
             try:
@@ -158,6 +159,8 @@ class AsyncJobHandle(Generic[R]):
             Undecodable, StorageUnavailable: the codecs cannot read it.
         """
         refuse_in_body("get_state")
+        from coord.workers.jobs.published import read_state
+
         stored = await read_state(await self._reached(), self.id, name)
         return default if stored is None else await self._published(name, stored, kind)
 
@@ -178,6 +181,10 @@ class AsyncJobHandle(Generic[R]):
             JobFailed: the job has ended without such a value, and has not succeeded.
             Refused: it has succeeded without such a value.
         """
+        from coord.workers.app.driven import driven
+        from coord.workers.jobs.published import follow_state
+        from coord.workers.jobs.waits import time_limit
+
         refuse_in_body("wait_for_state")
         store = await self._reached()
         values, last = driven(store, follow_state(store, self.id, name)), "not set"
@@ -192,7 +199,7 @@ class AsyncJobHandle(Generic[R]):
 
     async def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
-    ) -> AsyncGenerator[StreamItem[Any], None]:
+    ) -> AsyncGenerator["StreamItem[Any]", None]:
         """Yield what the steps of a durable function emit, in order, until the job has ended.
 
         Args:
@@ -204,6 +211,9 @@ class AsyncJobHandle(Generic[R]):
             JobFailed: after the last item, if the job has not succeeded.
             UnknownJob, Misuse, Undecodable, StorageUnavailable: as for `get_state`.
         """
+        from coord.workers.app.driven import driven
+        from coord.workers.jobs.published import StreamItem, follow_stream
+
         refuse_in_body("stream")
         store = await self._reached()
         async with aclosing(driven(store, follow_stream(store, self.id, name, offset))) as batches:
@@ -212,8 +222,10 @@ class AsyncJobHandle(Generic[R]):
                     value = await self._published(name, item.value, kind)
                     yield StreamItem(value, item.offset, item.step, item.index)
 
-    async def progress(self) -> Progress | None:
+    async def progress(self) -> "Progress | None":
         """Return the last progress report of a job that runs or snoozes; None if there is none."""
+        from coord.recipes.progress import Progress
+
         store = await self._reached()
         kv = only(await store.client.get(store.places.progress + str(self.id).encode()))
         if kv is None:
@@ -234,11 +246,11 @@ class AsyncJobHandle(Generic[R]):
         except (msgspec.ValidationError, TypeError) as error:
             raise Misuse(f"{name} of job {self.id}: {error}", ErrorCode.INVALID_OPTION) from None
 
-    async def _reached(self) -> JobStore:
+    async def _reached(self) -> "JobStore":
         return await self._store() if callable(self._store) else self._store
 
 
-def _only(batches: list[list[Told]]) -> JobOutcome:
+def _only(batches: list[list["Told"]]) -> JobOutcome:
     """Return the ending of the one job in some batches, or raise why there is none."""
     (((_, end),),) = batches
     if isinstance(end, Exception):
@@ -272,7 +284,7 @@ class JobHandle(Generic[R]):
         def __getattr__(self, name: str) -> Any:
             return missing_attribute(self, name, OF_HANDLE)
 
-    def status(self) -> JobStatus:
+    def status(self) -> "JobStatus":
         """See AsyncJobHandle.status."""
         found: JobStatus = self._wait(self._handle.status())
         return found
@@ -341,13 +353,13 @@ class JobHandle(Generic[R]):
 
     def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
-    ) -> Generator[StreamItem[Any], None, None]:
+    ) -> Generator["StreamItem[Any]", None, None]:
         """See AsyncJobHandle.stream; not while an event loop runs in this thread."""
         refuse_in_body("stream")
         self._refuse_to_stop_loop("stream")
         items = self._handle.stream(name, kind, offset=offset)
 
-        async def next_item() -> StreamItem[Any] | None:
+        async def next_item() -> "StreamItem[Any] | None":
             return await anext(items, None)
 
         async def close() -> None:
@@ -361,7 +373,7 @@ class JobHandle(Generic[R]):
                 self._wait(close())
             raise
 
-    def progress(self) -> Progress | None:
+    def progress(self) -> "Progress | None":
         """See AsyncJobHandle.progress."""
         progress: Progress | None = self._wait(self._handle.progress())
         return progress
@@ -471,7 +483,7 @@ class JobResult(Generic[R]):
 
 
 async def collected(
-    store: JobStore,
+    store: "JobStore",
     handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]],
     *,
     timeout_s: float | None,
@@ -498,7 +510,7 @@ async def collected(
 
 
 def results_of(
-    handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]], told: list[Told]
+    handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]], told: list["Told"]
 ) -> list[JobResult[Any]]:
     """Return the results of those handles whose endings are told."""
     return [_result(handles[number], end) for number, end in told]

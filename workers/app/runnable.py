@@ -14,7 +14,7 @@ from contextlib import (
     contextmanager,
 )
 from functools import partial
-from typing import Any, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 import msgspec
 from attrs import frozen
@@ -50,8 +50,9 @@ from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.headers import MODULE
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
-from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.results import named_results, read_named
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.store import JobStore
 
 STORAGE_AGAIN_MS = 5_000
 STORAGE_STEP_MS = 250
@@ -106,7 +107,7 @@ class Runnable:
     unprotected: tuple[str, ...] = ()
     exclusive: bool = False
     module: str = ""
-    _store: Callable[[], Awaitable[JobStore]] | None = None
+    _store: Callable[[], Awaitable["JobStore"]] | None = None
 
     @property
     def parameters(self) -> Parameters:
@@ -141,10 +142,13 @@ class Runnable:
                 decoded; likewise.
         """
         job = running.job
-        if job.group and job.is_staged and named_results(job):
-            if self.is_async:
-                return self._call_with_results(running, args)
-            args = self._wait(self._with_results(running, args))
+        if job.group and job.is_staged:
+            from coord.workers.pipelines.results import named_results  # late, like the job store
+
+            if named_results(job):
+                if self.is_async:
+                    return self._call_with_results(running, args)
+                args = self._wait(self._with_results(running, args))
         if self.codecs is None and self.batch is None:
             return self._call(running, args)
         return self._call_coded(running, args)
@@ -153,6 +157,8 @@ class Runnable:
         self, running: Running, args: Mapping[str, object]
     ) -> Mapping[str, object]:
         """Read the results of earlier stages that were too many for the stored job."""
+        from coord.workers.pipelines.results import read_named
+
         assert self._store is not None
         store = await self._store()
         return {**args, **await read_named(store.client, store.places, running.job)}

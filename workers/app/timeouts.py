@@ -1,18 +1,21 @@
 """Says why a job has not ended when a wait for it times out."""
 
 import asyncio
+from typing import TYPE_CHECKING
 
 from coord.errors import CoordError
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.store import JobStore
 
 EXPLAIN_S = 0.5  # the caller's time is already up
 
 
 async def explained(
-    error: TimeoutError, store: JobStore, job_id: JobId, codecs: Codecs | None
+    error: TimeoutError, store: "JobStore", job_id: JobId, codecs: Codecs | None
 ) -> TimeoutError:
     """Return an error that also says what a job waits for, where, and how it has last failed."""
     # Imported here because they are slow to import, and most waits succeed.

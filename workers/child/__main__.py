@@ -25,6 +25,10 @@ from typing import NoReturn
 
 import msgspec
 
+# Other programs import these on first use. A child may first use them after an upgrade on disk.
+import coord.workers.app.driven
+import coord.workers.jobs.published
+import coord.workers.pipelines.results  # noqa: F401
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.hooks import enter_process
 from coord.workers.child.attempt import loaded

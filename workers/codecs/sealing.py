@@ -6,12 +6,15 @@ has that form, so sealed and plain values can be mixed in one journal.
 
 from collections.abc import Awaitable
 from functools import partial
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from coord.workers.codecs.chain import Codecs, unblocking
 from coord.workers.jobs.encoded import described
-from coord.workers.jobs.signals import Seal
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.signals import Seal
 
 _EXTENSION = 1
 _EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")
@@ -31,7 +34,7 @@ def seal(codecs: Codecs | None, packed: bytes) -> bytes:
     return msgspec.msgpack.encode(msgspec.msgpack.Ext(_EXTENSION, text.encode()))
 
 
-def sealer(codecs: Codecs | None) -> Seal | None:
+def sealer(codecs: Codecs | None) -> "Seal | None":
     """Return `seal` for the signals of a JobStore; None without codecs."""
     if codecs is None:
         return None

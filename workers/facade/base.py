@@ -55,7 +55,9 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern
-from coord.workers.jobs.store import JobStore
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
 
@@ -232,7 +234,7 @@ class AppBase(HidesPlumbing):
         """Add hooks inside those it has, also for job functions that are declared already."""
         self._hooks += checked_hooks(hooks)
 
-    async def store(self) -> JobStore:
+    async def store(self) -> "JobStore":
         """Return the job store for the running event loop."""
         is_for_body = body_here.get() is not None and not _is_called_by_coord()
         store = await self._connections.store()

@@ -18,6 +18,7 @@ from contextlib import (
     AsyncExitStack,
 )
 from typing import (
+    TYPE_CHECKING,
     Any,
     TypeVar,
 )
@@ -31,8 +32,10 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import body_here
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.signals import Seal
-from coord.workers.jobs.store import JobStore
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.signals import Seal
+    from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
 Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
@@ -42,7 +45,7 @@ Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 class _Connected:
     """A connected client, and the generator that closes it."""
 
-    store: JobStore
+    store: "JobStore"
     leaving: AsyncGenerator[JobClient, None]
 
 
@@ -50,7 +53,7 @@ class Connections:
     """The clients of one application in one process."""
 
     def __init__(
-        self, connect: Connect, places: KeyLayout, timer: Timer, seal: Seal | None = None
+        self, connect: Connect, places: KeyLayout, timer: Timer, seal: "Seal | None" = None
     ) -> None:
         self._seal = seal
         self._connect = connect
@@ -61,7 +64,7 @@ class Connections:
         self._portal: Portal | None = None
         self._opening = threading.Lock()
 
-    async def store(self) -> JobStore:
+    async def store(self) -> "JobStore":
         """Return the job store of the running event loop; connects it on first use.
 
         Raises:
@@ -86,8 +89,10 @@ class Connections:
                 del self._by_loop[loop]
             raise
 
-    def store_on(self, client: JobClient) -> JobStore:
+    def store_on(self, client: JobClient) -> "JobStore":
         """Return the application's job store on a client."""
+        from coord.workers.jobs.store import JobStore  # late, like the client
+
         return JobStore(client, self._places, self._timer, seal=self._seal)
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R:

@@ -15,6 +15,7 @@ from contextlib import (
     aclosing,
 )
 from typing import (
+    TYPE_CHECKING,
     Any,
     TypeVar,
     cast,
@@ -40,7 +41,9 @@ from coord.workers.codecs.chain import unblocking
 from coord.workers.facade.base import AppBase
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.store import JobStore
+
+if TYPE_CHECKING:
+    from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., object])
@@ -294,7 +297,7 @@ class Producer(AppBase):
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return body
 
-    def _handle(self, store: JobStore | Reach, job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
+    def _handle(self, store: "JobStore | Reach", job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
         # With the policy "keep", it may be the handle of an earlier job with other options.
         unique = call.options.unique
         is_own = unique is None or unique.policy is not WhenTaken.KEEP

@@ -43,9 +43,8 @@ from coord.workers.jobs.checkpoints import encode_position
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import check_signal_name
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.names import DEFAULT_STREAM, check_name
 from coord.workers.jobs.order import fan_out_order
-from coord.workers.jobs.published import DEFAULT_STREAM
 from coord.workers.jobs.waits import Told
 
 P = ParamSpec("P")

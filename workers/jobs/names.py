@@ -9,6 +9,7 @@ import re
 from coord.errors import ErrorCode, error_from
 
 NAME_CHARS_MAX = 100
+DEFAULT_STREAM = "default"  # of a durable function; see `published`
 PIPELINE_GROUPS = "pipeline."  # start of the names of groups that are stages of pipelines
 FLOW_GROUPS = "@flow."  # start of the names of groups that are children of durable functions
 DEBOUNCE_LIMITS = "@debounce."  # start of the limits that keep runs of one debounce key apart

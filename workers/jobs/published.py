@@ -25,7 +25,6 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
-DEFAULT_STREAM = "default"
 PAGE_ITEMS = 1_000
 OFFSET_MAX = 2**63
 T = TypeVar("T")

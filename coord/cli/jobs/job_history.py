@@ -17,8 +17,8 @@ from coord.workers.app.call import unique_hash
 from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.jobs.business_keys import find_by_key
 from coord.workers.jobs.job import JobId, plain_value
+from coord.workers.jobs.names import DEFAULT_STREAM
 from coord.workers.jobs.options import JobOptions, Scope, Unique
-from coord.workers.jobs.published import DEFAULT_STREAM
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines, published_state
 
