@@ -181,7 +181,7 @@ class Node:
         self._idle_from_tick = _QUIET_TICKS
         self._skipped_ticks = 0  # the next ones, for which an idle node does not wake
         self._last_slow_tick = 0
-        self._rests_until_tick = 0  # no slow tick is needed before, even if a greeting wakes it
+        self._is_resting = False  # only the check of the disk needs a slow tick
         self._spared_by = 0
         self._checked_bytes = 0
         self.expects_more = False
@@ -272,7 +272,7 @@ class Node:
         frontend.go_on(now_ms)
         index = self._applier.index
         self.expects_more = bool(received) or index != applied or index < self.core.last_index
-        self._rests_until_tick = 0
+        self._is_resting = False
         if self.expects_more:
             self._idle_from_tick = self._ticks + _QUIET_TICKS
         elif self._ticks >= self._idle_from_tick:
@@ -336,7 +336,7 @@ class Node:
         if self._rests_alone():
             ticks = self._ticks_until_checks()
             if not needs_ticks(now_ms + _LEASE_SLEEPS * ticks * tick_ms):
-                self._skipped_ticks, self._rests_until_tick = ticks - 1, self._ticks + ticks
+                self._skipped_ticks, self._is_resting = ticks - 1, True
                 return
         self._skipped_ticks = min(self.core.ticks_until_due, _SLEEP_TICKS_MAX) - 1
 
@@ -373,9 +373,9 @@ class Node:
         self._busy_ticks = 0
         self._consensus.send_commits(to_all=True)
         applied_bytes = self._applier.applied_bytes
-        is_slow_tick = self._ticks >= self._rests_until_tick and (
-            before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
-        )
+        is_slow_tick = before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
+        if self._is_resting and now_ms < self._replica.chores.space_check_at_ms:
+            is_slow_tick = False
         if is_slow_tick:
             self._last_slow_tick = self._ticks
             self._group.tick(before, self._ticks, now_ms)

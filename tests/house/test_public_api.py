@@ -6,6 +6,7 @@
 import ast
 import importlib
 import inspect
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -196,7 +197,7 @@ _COMMAND = "from coord.cli import main; main(['{}', '--help'], standalone_mode=F
 @pytest.mark.parametrize(
     ("program", "forbidden"),
     [
-        (_DECLARING, _NEEDLESS_FOR_DECLARING),
+        (_DECLARING, f"{_NEEDLESS_FOR_DECLARING} coord.workers.jobs.site coord.protocol.frames"),
         (f"import coord.workers.child.__main__; {_DECLARING}", _NEEDLESS_FOR_DECLARING),
         (_COMMAND.format("worker"), "rich pygments"),
         (_COMMAND.format("serve") + "; import coord.node.serve", "rich pygments"),
@@ -214,6 +215,19 @@ def test_processes_start_without_the_slow_imports_that_they_do_not_need(
     loaded = done.stderr.split()
     assert "coord" in loaded
     assert [name for name in forbidden.split() if name in loaded] == []
+
+
+def test_a_child_has_what_handles_import_late_before_an_upgrade_can_replace_it() -> None:
+    late = {
+        line.split()[1]
+        for name in ("app/handle", "app/function", "app/runnable", "facade/connections")
+        for line in (ROOT / f"workers/{name}.py").read_text().splitlines()
+        if re.match(r" +from coord\.", line)
+    }
+    script = "import sys, coord.workers.child.__main__; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    assert "coord.workers.jobs.store" in late
+    assert late - set(loaded) == set()
 
 
 def test_the_client_does_not_bring_the_server_along() -> None:

@@ -110,6 +110,23 @@ def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
         gc.enable()
 
 
+def test_a_heartbeat_alone_is_nothing_for_the_owner_of_the_poller(either: ListeningNode) -> None:
+    poller = either.transport.poller
+    with either.raw() as client:
+        client.sendall(GREETING + ready(b"DEALER") + _message(b"here"))
+        either.settle(lambda: either.received != [])
+        either.turn(0)
+        client.sendall(ping(0))
+        assert not poller.wait(1000 * PATIENCE_S)
+        client.sendall(ping(0) + _message(b"more"))
+        assert poller.wait(1000 * PATIENCE_S)
+        either.turn(0)
+        poller.wake()
+        assert poller.wait(1000 * PATIENCE_S)
+        assert poller.wait(0)
+    assert poller.wait(1000 * PATIENCE_S)
+
+
 def test_a_client_outlives_a_loop_that_stood_still_while_it_beat(either: ListeningNode) -> None:
     ttl_ms = 100
     steady = either.raw()

@@ -53,6 +53,16 @@ def test_a_greeting_does_not_keep_a_member_awake() -> None:
     assert sleep(lone, 0) == 700
 
 
+def test_a_greeting_brings_no_slow_tick_forward_but_takes_one_along_that_is_due() -> None:
+    lone, looks = rested(), []
+    lone.node.parts.memory.check_members = lambda _troubles, now_ms: looks.append(now_ms)  # type: ignore[method-assign]
+    began_ms = lone.clock.now_ms()
+    for pause_ms in (300, 300, 430):
+        lone.clock.advance(pause_ms)
+        assert lone.ask(Hello(PROTOCOL_VERSION))
+    assert looks == [began_ms + 1030]
+
+
 def test_a_write_is_followed_by_the_checks_of_a_slow_tick_before_a_long_sleep() -> None:
     lone = rested()
     lone.write(Put(b"k"))
