@@ -6,6 +6,7 @@ the limits are not in the rows. The operation then moves all of its jobs or none
 """
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 
 from coord.client import ops
 from coord.protocol.expansion import rows_done
@@ -23,7 +24,7 @@ from coord.protocol.requests import (
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.order import order_limit
+from coord.workers.jobs.order import order_limit_in
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128
@@ -40,7 +41,7 @@ RowLimits = Sequence[tuple[str, ...]]
 def can_admit_many(job: Job, kv: KeyValue) -> bool:
     """Tell whether `admit_many` covers a parked job that needs no token, in an open queue."""
     is_small = len(kv.value) <= ROW_VALUE_BYTES_MAX
-    return is_small and not (job.metered or job.costs) and _has_simple_limits(job)
+    return is_small and not (job.metered or job.costs) and _are_simple(job.limits)
 
 
 def admit_many(
@@ -59,7 +60,7 @@ def can_end_many(job: Job) -> bool:
     """Tell whether `end_many` covers a job that is done: it is in no index but those of limits."""
     if job.unique or job.expires_unix_ms or job.group or job.is_durable:
         return False
-    return SCHEDULE_RULE not in job.headers and (not job.limits or _has_simple_limits(job))
+    return SCHEDULE_RULE not in job.headers and (not job.limits or _are_simple(job.limits))
 
 
 def end_many(
@@ -132,8 +133,9 @@ def _unfenced(column: Column, items: Sequence[bytes]) -> Iterator[ForEach]:
         yield ForEach((column,), some, (0,) * len(some), CompareTarget.LEASE)
 
 
-def _has_simple_limits(job: Job) -> bool:
-    return len(job.limits) <= _LIMITS_MAX and not order_limit(job)
+@lru_cache(maxsize=8192)
+def _are_simple(limits: tuple[str, ...]) -> bool:
+    return len(limits) <= _LIMITS_MAX and not order_limit_in(limits)
 
 
 def _items(prefix: bytes, kvs: Sequence[KeyValue]) -> tuple[bytes, ...]:

@@ -15,11 +15,12 @@ import asyncio
 import heapq
 import itertools
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cache, lru_cache, partial
+from functools import cache, partial
 
 import structlog
+from attrs import define, field
 
 from coord.client import ops
 from coord.client.tasks import first_of
@@ -30,6 +31,7 @@ from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
+from coord.workers.gates.released import Access
 from coord.workers.jobs.bulk_transitions import ROWS_MAX, Bulk, admit_many, can_admit_many
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.direct_admission import inviting
@@ -42,7 +44,6 @@ from coord.workers.jobs.transitions import (
     is_open,
     park,
     queue_limit,
-    rule_unchanged,
 )
 from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.ledger import settling
@@ -52,8 +53,8 @@ from coord.workers.limits.permits import Permits
 from coord.workers.limits.queue_access import QueueAccess
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS, Revoker
 from coord.workers.limits.rule import queue_of
-from coord.workers.limits.tickets import Ticket, job_of
-from coord.workers.limits.usage import REMEMBERED_MAX
+from coord.workers.limits.terms import Terms
+from coord.workers.limits.tickets import ITEM_CHARS, Ticket, job_of, queue_in
 from coord.workers.steward.bulk_reads import read_neighbours
 from coord.workers.steward.chore import (
     Tenure,
@@ -75,7 +76,7 @@ PAGE_JOBS = 256
 _LANES = ""  # in place of a limit's name: there is something to decide
 _CHECK = "/"  # in place of a limit's name: it is time to look for jobs that are stuck
 
-_Parked = Mapping[Ticket, tuple[JobId, KeyValue, Job]]
+_Parked = Mapping[Ticket, tuple[KeyValue, Job]]
 
 log = structlog.get_logger("steward")
 
@@ -268,6 +269,19 @@ class _Admission:
             await asyncio.sleep(0)  # a round that admits nothing has not let other tasks run
 
 
+@define
+class _Queue:
+    """What a round has found out about a queue, and the jobs that it admits there in bulk."""
+
+    name: str
+    access: Access
+    limit: str
+    """Its own limit; "" if that has no rule."""
+    unchanged: tuple[Compare, ...]
+    """The conditions that the steward and its copy of all this are still right."""
+    in_bulk: dict[Ticket, Terms] = field(factory=dict)
+
+
 class _Round:
     """One decision, at one time, and the steps that carry it out."""
 
@@ -281,8 +295,7 @@ class _Round:
     ) -> None:
         self._term, self._mirror = term, mirror
         self._access, self._backlog = access, mirror.backlog
-        self._in_bulk: dict[str, dict[Ticket, tuple[Compare, ...]]] = {}
-        """The jobs to admit in bulk, by queue, with the conditions of their admissions."""
+        self._queues: dict[bytes, _Queue] = {}
         self._metered: dict[Ticket, tuple[str, ...]] = {}
         self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
         self._fence = fence
@@ -293,7 +306,8 @@ class _Round:
         """The limits whose buckets may need attention."""
         self._rooms: dict[str, int | None] = {}
         self._refills: dict[str, int] = {}
-        self._used: Counter[str] = Counter()
+        self._used: dict[str, int] = {}
+        self._used_by_cost: dict[str, None] = {}
         self._costs: dict[Ticket, dict[str, int]] = {}
         self._saving: set[str] = set()
         """The limits that a job was too costly for; no later one overtakes it."""
@@ -322,16 +336,17 @@ class _Round:
         refused = [*_not_done(moves, done), *await self._admit_in_bulk(jobs)]
         released = []
         for ticket in refused:
-            job_id, _, job = jobs[ticket]
+            _, job = jobs[ticket]
             self._undo(ticket, job.limits)
             if is_debounced(job):  # calls that keep joining it must not keep it from starting
-                released.append(release_key(places, job_id, job))
+                released.append(release_key(places, job_of(ticket), job))
         done = await make_moves(self._term, released)
         self.served = {(ticket[0], limits): None for ticket, limits in chosen.items()}
         gone = [ticket for ticket in chosen if ticket not in jobs]
         self.missed = {(ticket[0], chosen[ticket]): None for ticket in (*gone, *refused)}
         planned = Counter(itertools.chain.from_iterable(chosen.values()))
-        for name in (*(planned - self._used), *filter(self._usage.has_cost, self._used)):
+        unused = [name for name, count in planned.items() if count > self._used.get(name, 0)]
+        for name in (*unused, *self._used_by_cost):
             self._lanes.wake(name)
         return sum(done) == len(refused)
 
@@ -341,70 +356,85 @@ class _Round:
         jobs: _Parked,
         repairs: list[Move],
     ) -> dict[Ticket, Move]:
-        """Return the steps of the chosen jobs that may start, or note them in `_in_bulk`.
+        """Return the steps of the chosen jobs that may start, or note them at their queue.
 
         The others wait again.
         """
-        places, of_queue = self._term.places, cache(self._queue_unchanged)
-        is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
-        unchanged = cache(self._unchanged)
-        has_rate = cache(lambda limits: any(map(self._usage.has_rate, limits)))
-        with_costs = cache(lambda limits: tuple(filter(self._usage.has_cost, limits)))
-        in_bulk = _fit_for_bulk(jobs.values())
+        single = _unfit_for_bulk(jobs)
         moves: dict[Ticket, Move] = {}
         saved_for = self._usage.saved_for()
         for ticket in sorted(jobs, key=lambda each: each not in saved_for) if saved_for else jobs:
-            job_id, kv, job = jobs[ticket]
-            queue = job_id.queue
-            access = self._access.of(queue)
-            if not access.lets_start(kv, job):
+            kv, job = jobs[ticket]
+            queue = self._queues.get(ticket[ITEM_CHARS:]) or self._look_up_queue(ticket)
+            terms, is_open = self._mirror.terms(job.limits), queue.access.is_open
+            if not (is_open or queue.access.lets_start(kv, job)):
                 self._backlog.withhold(ticket, job.limits)
             elif not self._backlog.is_first(ticket, job.limits):
                 self._backlog.add(ticket, job.limits)
-            elif is_limited(queue) and queue_limit(queue) not in job.limits:
+            elif queue.limit and queue.limit not in job.limits:
                 self._backlog.put_back(ticket, chosen[ticket])
-                repairs.append(_under_queue_limit(places, job_id, kv, job))
-            elif self._occupy(ticket, chosen[ticket], job, with_costs(job.limits)):
-                is_plain = access.is_open and not (has_rate(job.limits) or with_costs(job.limits))
-                guards = unchanged(job.limits) + of_queue(queue)
-                if (queue, job.limits) in in_bulk and is_plain:
-                    self._in_bulk.setdefault(queue, {})[ticket] = guards
-                    continue
-                admit = partial(admit_if, places, job_id, kv, job, guards, gated=not access.is_open)
-                if (is_metered := has_rate(job.limits)) or ticket in self._costs:
-                    with suppress(Misuse):  # a job of the maximum size has no room for the mark
-                        moves[ticket] = admit(metered=is_metered, costs=self._costs.get(ticket))
-                        self._metered |= {ticket: job.limits} if is_metered else {}
-                if ticket not in moves:
-                    moves[ticket] = admit()
+                repairs.append(_under_queue_limit(self._term.places, job_of(ticket), kv, job))
+            elif self._occupy(ticket, chosen[ticket], job, terms.with_costs):
+                if not is_open or terms.has_rate or terms.with_costs or ticket in single:
+                    moves[ticket] = self._admission(ticket, jobs, queue, terms)
+                else:
+                    queue.in_bulk[ticket] = terms
         return moves
 
+    def _look_up_queue(self, ticket: Ticket) -> _Queue:
+        """Note what holds for the queue of a job."""
+        name = queue_in(ticket)
+        access, limit = self._access.of(name), queue_limit(name)
+        unchanged = self._unchanged((limit,))
+        if access.is_open:  # or the job would drop out of a new batch
+            unchanged += (is_open(self._term.places.queue(name)),)
+        queue = _Queue(name, access, limit if self._usage.has_rule(limit) else "", unchanged)
+        self._queues[ticket[ITEM_CHARS:]] = queue
+        return queue
+
+    def _admission(self, ticket: Ticket, jobs: _Parked, queue: _Queue, terms: Terms) -> Move:
+        """Return the step that admits one job."""
+        (kv, job), guards = jobs[ticket], (*queue.unchanged, *terms.unchanged)
+        places, is_gated = self._term.places, not queue.access.is_open
+        admit = partial(admit_if, places, job_of(ticket), kv, job, guards, gated=is_gated)
+        if terms.has_rate or ticket in self._costs:
+            with suppress(Misuse):  # a job of the maximum size has no room for the mark
+                move = admit(metered=terms.has_rate, costs=self._costs.get(ticket))
+                self._metered |= {ticket: job.limits} if terms.has_rate else {}
+                return move
+        return admit()
+
     async def _admit_in_bulk(self, jobs: _Parked) -> list[Ticket]:
-        """Admit the jobs of `_in_bulk`, alone if another is in the way; return those that fail."""
-        guards = {key: own for some in self._in_bulk.values() for key, own in some.items()}
-        bulks = [each for queue in self._in_bulk for each in self._bulks(queue, jobs)]
-        left = _not_done(guards, await make_bulk_moves(self._term, bulks))
-        alone = [admit_if(self._term.places, *jobs[each], guards[each]) for each in left]
+        """Admit the jobs that are noted, alone if another is in the way; return those that fail."""
+        queues = self._queues.values()
+        bulks = [each for queue in queues for each in self._bulks(queue, jobs)]
+        tickets = itertools.chain.from_iterable(queue.in_bulk for queue in queues)
+        left = _not_done(tickets, await make_bulk_moves(self._term, bulks))
+        alone = []
+        for ticket in left:
+            queue = self._queues[ticket[ITEM_CHARS:]]
+            alone.append(self._admission(ticket, jobs, queue, queue.in_bulk[ticket]))
         return _not_done(left, await make_moves(self._term, alone))
 
-    def _bulks(self, queue: str, jobs: _Parked) -> Iterator[tuple[tuple[Compare, ...], Bulk, int]]:
+    def _bulks(
+        self, queue: _Queue, jobs: _Parked
+    ) -> Iterator[tuple[tuple[Compare, ...], Bulk, int]]:
         """Yield the conditions, operations and sizes for the jobs of one queue."""
-        places, waiting = self._term.places, iter(self._in_bulk[queue].items())
+        places, waiting = self._term.places, iter(queue.in_bulk.items())
         while True:
-            guards: dict[Compare, None] = {}
+            guards = dict.fromkeys(queue.unchanged)
             limits: list[tuple[str, ...]] = []
             parked: list[KeyValue] = []
-            for ticket, own in waiting:
-                _, kv, job = jobs[ticket]
-                if not limits or job.limits != limits[-1]:
-                    guards.update(dict.fromkeys(own))
+            for ticket, terms in waiting:
+                kv, job = jobs[ticket]
+                guards |= terms.unchanged
                 limits.append(job.limits)
                 parked.append(kv)
                 if len(parked) == ROWS_MAX or len(guards) > BULK_GUARDS_MAX:
                     break
             if not parked:
                 return
-            yield tuple(guards), admit_many(places, queue, limits, parked), len(parked)
+            yield tuple(guards), admit_many(places, queue.name, limits, parked), len(parked)
 
     def delegated(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
         """Return the conditions on which workers may admit jobs under these limits."""
@@ -435,22 +465,20 @@ class _Round:
         room = self._room(name)
         return room and self._usage.jobs_for(name, room)
 
-    async def _read(
-        self, chosen: Mapping[Ticket, tuple[str, ...]]
-    ) -> tuple[dict[Ticket, tuple[JobId, KeyValue, Job]], list[Move]]:
+    async def _read(self, chosen: Mapping[Ticket, tuple[str, ...]]) -> tuple[_Parked, list[Move]]:
         """Return the jobs that are still parked, and moves that delete entries without a job."""
-        places, ids = self._term.places, [job_of(ticket) for ticket in chosen]
-        parked = cache(lambda queue: places.queue(queue).parked)
-        keys = [parked(each.queue) + each.item.encode() for each in ids]
+        places = self._term.places
+        parked = cache(lambda queue: places.queue(queue.decode()).parked)
+        keys = [parked(ticket[ITEM_CHARS:]) + ticket[:ITEM_CHARS] for ticket in chosen]
         found = await read_neighbours(self._term.client, keys)
-        jobs: dict[Ticket, tuple[JobId, KeyValue, Job]] = {}
+        jobs: dict[Ticket, tuple[KeyValue, Job]] = {}
         orphans: list[Move] = []
-        for ticket, job_id, key, kv in zip(chosen, ids, keys, found, strict=True):
-            job = decode_job(kv.value) if kv else None
-            if kv is not None and job is not None:
+        for ticket, key, kv in zip(chosen, keys, found, strict=True):
+            if kv is not None and (job := decode_job(kv.value)) is not None:
                 if kv.create_revision <= self._revision:  # otherwise the watch brings it again
-                    jobs[ticket] = (job_id, kv, job)
+                    jobs[ticket] = (kv, job)
                 continue
+            job_id = job_of(ticket)
             if kv is not None:
                 log.error("unreadable job; it stays where it is", job=str(job_id), key=key)
             unchanged = ops.modified(key, "==", kv.mod_revision if kv else 0)
@@ -462,23 +490,37 @@ class _Round:
         self, ticket: Ticket, chosen_for: tuple[str, ...], job: Job, with_costs: tuple[str, ...]
     ) -> bool:
         """Count a job at all its limits, or return it to its lane if one does not admit it."""
+        used = self._used
         for name in job.limits:
             overtakes = name not in chosen_for and self._lanes.needs(name)
             room = self._room(name)
-            if overtakes or name in self._saving or (room is not None and room <= self._used[name]):
+            if (
+                overtakes
+                or name in self._saving
+                or (room is not None and room <= used.get(name, 0))
+            ):
                 self._backlog.put_back(ticket, job.limits)
                 return False
-        costs = {name: self._cost(name, ticket, job) for name in with_costs}
-        for name, cost in costs.items():
-            if not self._usage.fits(name, ticket, cost, (self._room(name) or 0) - self._used[name]):
-                self._saving.add(name)
-                self._backlog.put_back(ticket, job.limits)
-                return False
-        if costs := {name: cost for name, cost in costs.items() if cost > 1}:
-            self._costs[ticket] = costs
+        if with_costs and not self._fits_costs(ticket, job, with_costs):
+            self._backlog.put_back(ticket, job.limits)
+            return False
+        costs = self._costs.get(ticket, {})
         for name in dict.fromkeys(job.limits):
             self._usage.promise(name, ticket, cost := costs.get(name, 1))
-            self._used[name] += cost
+            used[name] = used.get(name, 0) + cost
+        return True
+
+    def _fits_costs(self, ticket: Ticket, job: Job, limits: tuple[str, ...]) -> bool:
+        """Note the costs of a job under these limits, unless one has too little room."""
+        costs = {name: self._cost(name, ticket, job) for name in limits}
+        for name, cost in costs.items():
+            room = (self._room(name) or 0) - self._used.get(name, 0)
+            if not self._usage.fits(name, ticket, cost, room):
+                self._saving.add(name)
+                return False
+        self._used_by_cost |= dict.fromkeys(limits)
+        if costs := {name: cost for name, cost in costs.items() if cost > 1}:
+            self._costs[ticket] = costs
         return True
 
     def _cost(self, limit: str, ticket: Ticket, job: Job) -> int:
@@ -497,18 +539,7 @@ class _Round:
 
     def _unchanged(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
         """Return the conditions that the copy is right about these limits."""
-        guards: tuple[Compare, ...] = (self._fence,)
-        for limit in limits:
-            guards += _rules_unchanged(self._term.places, self._usage.revisions(limit))
-        return guards
-
-    def _queue_unchanged(self, queue: str) -> tuple[Compare, ...]:
-        """Return the conditions that the copy is right about a queue and its limit."""
-        places = self._term.places
-        guards = _rules_unchanged(places, self._usage.revisions(queue_limit(queue)))
-        if self._access.of(queue).is_open:  # or the job would drop out of a new batch
-            return (*guards, is_open(places.queue(queue)))
-        return guards
+        return (self._fence, *self._mirror.terms(limits).unchanged)
 
     def _buckets(self, refilled: list[str]) -> list[Move]:
         """Spend the tokens of this round; return moves that store buckets or delete full ones."""
@@ -521,8 +552,8 @@ class _Round:
         unused = [name for name in refilled if name not in self._used]
         full = dict.fromkeys(name for name in unused if usage.drop_bucket(name, now_unix_ms))
         unsaved = [name for name in unused if name not in full and self._is_unsaved(name)]
-        for name in (*self._used, *unsaved):
-            spent = self._used[name], metered.get(name, ())
+        for name in (*filter(self._looked_at.__contains__, self._used), *unsaved):
+            spent = self._used.get(name, 0), metered.get(name, ())
             if steps := _storing(term, mirror, name, now_unix_ms, *spent):
                 moves.append(Move(self._unchanged((name,)), steps))
         deleting = (settling(term.places, name, mirror.revision, None) for name in full)
@@ -551,19 +582,23 @@ def _storing(
     return settling(term.places, name, mirror.revision, left, lacking)
 
 
-@lru_cache(maxsize=REMEMBERED_MAX)
-def _rules_unchanged(places: KeyLayout, rules: tuple[tuple[str, int], ...]) -> tuple[Compare, ...]:
-    return tuple([rule_unchanged(places, *each) for each in rules])
+def _unfit_for_bulk(jobs: _Parked) -> set[Ticket]:
+    """Return the jobs of queues with few, and of lanes in which one needs a step of its own.
 
-
-def _fit_for_bulk(
-    jobs: Collection[tuple[JobId, KeyValue, Job]],
-) -> set[tuple[str, tuple[str, ...]]]:
-    """Return limits in queues with many jobs, none of which would overtake as a single step."""
-    sizes = Counter([job_id.queue for job_id, _, _ in jobs])
-    alike = {(job_id.queue, job.limits) for job_id, _, job in jobs}
-    mixed = {(job_id.queue, job.limits) for job_id, kv, job in jobs if not can_admit_many(job, kv)}
-    return {each for each in alike - mixed if sizes[each[0]] >= BULK_JOBS_MIN}
+    That step would otherwise overtake the older jobs of its lane.
+    """
+    sizes = Counter([ticket[ITEM_CHARS:] for ticket in jobs])
+    mixed = {
+        (ticket[ITEM_CHARS:], job.limits)
+        for ticket, (kv, job) in jobs.items()
+        if not can_admit_many(job, kv)
+    }
+    few = {queue for queue, size in sizes.items() if size < BULK_JOBS_MIN}
+    return {
+        ticket
+        for ticket, (_, job) in (jobs.items() if mixed or few else ())
+        if (queue := ticket[ITEM_CHARS:]) in few or (queue, job.limits) in mixed
+    }
 
 
 def _not_done(tickets: Iterable[Ticket], done: Iterable[bool]) -> list[Ticket]:

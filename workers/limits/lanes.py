@@ -13,8 +13,8 @@ same limits move between them as one group, so a decision costs the same however
 
 import heapq
 import itertools
+import sys
 from bisect import bisect_left, insort
-from collections import Counter
 from collections.abc import Callable, Iterable
 from operator import attrgetter
 
@@ -88,8 +88,22 @@ class _Limit:
             del self.rivals[rival]
 
     def is_full_for(self, lane: _Lane, room: int) -> bool:
-        is_reserved = self.reserved_by is not None and self.reserved_by.rank < lane.rank
-        return room <= (1 if is_reserved else 0)
+        if room == 1 and self.reserved_by is not None:
+            return self.reserved_by.rank < lane.rank
+        return room <= 0
+
+
+class _Rooms(dict[str, int]):
+    """The room that is left during one decision; each limit is asked for it once."""
+
+    def __init__(self, room: Room) -> None:
+        super().__init__({_ENTRANCE: sys.maxsize})
+        self._room = room
+
+    def __missing__(self, name: str) -> int:
+        room = self._room(name)
+        self[name] = left = sys.maxsize if room is None else room
+        return left
 
 
 class Lanes:
@@ -197,7 +211,7 @@ class Lanes:
         """Note that a limit may have more room than `choose` has left it with."""
         limit = self._limits.get(name)
         if limit is not None and limit.groups:
-            heapq.heappush(self._woken, (limit.groups[0].rank, name))
+            heapq.heappush(self._woken, (limit.groups[0].lanes[0].rank, name))
 
     def choose(self, room: Room, count_max: int) -> dict[Ticket, tuple[str, ...]]:
         """Remove and return the next jobs to admit, in order, with their limits.
@@ -208,41 +222,40 @@ class Lanes:
             del self._new[lane]
             self._begin_turn(lane)
         chosen: dict[Ticket, tuple[str, ...]] = {}
-        used: Counter[str] = Counter()
-
-        def is_full(limit: _Limit, lane: _Lane) -> bool:
-            free = None if limit.name == _ENTRANCE else room(limit.name)
-            return free is not None and limit.is_full_for(lane, free - used[limit.name])
-
+        left = _Rooms(room)
         for _ in range(STEPS_MAX):
             if not self._woken or len(chosen) == count_max:
                 break
             rank, name = heapq.heappop(self._woken)
             at = self._limits.get(name)
-            if at is None or not at.groups or at.groups[0].rank != rank:
+            if at is None or not at.groups or (lane := at.groups[0].lanes[0]).rank != rank:
                 continue  # it was woken again when its first lane changed
-            group = at.groups[0]
-            lane = group.lanes[0]
-            if is_full(at, lane):
+            if at.is_full_for(lane, left[name]):
                 continue
-            if full := next((each for each in lane.limits if is_full(each, lane)), None):
-                self._wait(group, full)
-                continue
-            count = 1
-            if all(limit.lanes == 1 for limit in lane.limits):  # nobody else's turn is at stake
-                left = (free - used[n] for n in lane.names if (free := room(n)) is not None)
-                count = min(ALONE_JOBS_MAX, lane.size, count_max - len(chosen), *left)
-            chosen.update(dict.fromkeys(self._take_first(lane, count), lane.names))
-            for name in lane.names:
-                used[name] += count
-            only = lane.limits[0] if len(lane.limits) == 1 else None
-            if not lane.size:
-                self._close(lane)
-            elif only and only.lanes == 1 and is_full(only, lane):
-                self._begin_turn_at(lane, only)
+            count = min(ALONE_JOBS_MAX, lane.size, count_max - len(chosen))
+            for limit in lane.limits:
+                if limit is not at and limit.is_full_for(lane, left[limit.name]):
+                    self._wait(at.groups[0], limit)
+                    break
+                # Several jobs only if nobody else's turn is at stake.
+                count = min(count, left[limit.name]) if limit.lanes == 1 else 1
             else:
-                self._begin_turn(lane)
+                for ticket in self._take_first(lane, count):
+                    chosen[ticket] = lane.names
+                self._end_turn(lane, count, left)
         return chosen
+
+    def _end_turn(self, lane: _Lane, count: int, left: _Rooms) -> None:
+        """Take room for the jobs that a lane has admitted, and send it to the back."""
+        for name in lane.names:
+            left[name] -= count
+        only = lane.limits[0] if len(lane.limits) == 1 else None
+        if not lane.size:
+            self._close(lane)
+        elif only and only.lanes == 1 and not left[only.name]:
+            self._begin_turn_at(lane, only)
+        else:
+            self._begin_turn(lane)
 
     def _take_first(self, lane: _Lane, count: int) -> list[Ticket]:
         taken: list[Ticket] = []

@@ -6,7 +6,8 @@ Until then, the lane of a job may lack some of its limits.
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Sequence
+from functools import lru_cache, partial
 
 from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
@@ -18,8 +19,9 @@ from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.ledger import BALANCE, bucket_in
 from coord.workers.limits.rule import is_pattern
-from coord.workers.limits.tickets import Ticket, is_ticket, queue_in, ticket_of
-from coord.workers.limits.usage import Usage
+from coord.workers.limits.terms import terms_of
+from coord.workers.limits.tickets import ENTRY, Ticket, is_ticket, queue_in, ticket_of
+from coord.workers.limits.usage import REMEMBERED_MAX, Usage
 
 
 class LimitMirror:
@@ -29,6 +31,7 @@ class LimitMirror:
         backlog: the waiting jobs.
         lanes: those of them that could start.
         usage: rules, admitted jobs and buckets.
+        terms: returns the `Terms` for the limits of a job.
         revision: all changes up to this revision are known.
         metered: the limits whose bucket or ledger may be out of date, each with whether a producer
             has taken tokens; cleared by the reader.
@@ -42,6 +45,7 @@ class LimitMirror:
         self.metered: dict[str, bool] = {}
         self.without_ledger: dict[str, int] = {}
         self.usage = Usage()
+        self.terms = lru_cache(REMEMBERED_MAX)(partial(terms_of, places, self.usage))
         self.revision = self._first_revision = revision
         self._in_ledger: set[str] = set()
         """The limits whose bucket said SEE_LEDGER; any other includes the keys of its ledger."""
@@ -77,42 +81,44 @@ class LimitMirror:
         if page.more:
             self._tails.append((ops.key_after(page.kvs[-1].key), end))
 
-    def see(self, events: Iterable[Event]) -> list[str]:
+    def see(self, events: Sequence[Event]) -> list[str]:
         """Apply the events of whole revisions; return the names whose rule has changed."""
         arrived: dict[Ticket, list[str]] = {}
         woken: dict[str, None] = {}
         filled: dict[str, None] = {}
         ruled: list[str] = []
         put = EventKind.PUT  # the members of an enum are slow to look up
+        start = len(self._prefix)
         for event in events:
-            self.revision = event.kv.mod_revision
-            name, part, job = self._parts(event.kv.key)
             is_put = event.kind is put
-            if part == b"waiting" and (ticket := ticket_of(job)):
-                if is_put:
-                    arrived.setdefault(ticket, []).append(name)
+            if entry := ENTRY.fullmatch(event.kv.key, start):  # four events of each job
+                limit, is_admitted, queue, item = entry.groups()
+                ticket = item + queue
+                if is_admitted:
+                    name = limit.decode(errors="replace")
+                    self._count(name, ticket, event.kv if is_put else None)
+                    (filled if is_put else woken)[name] = None
+                elif is_put:
+                    arrived.setdefault(ticket, []).append(limit.decode(errors="replace"))
                 else:
                     arrived.pop(ticket, None)
                     self.backlog.remove(ticket)
-            elif part == b"admitted":
+                continue
+            name, part, job = self._parts(event.kv.key)
+            if part == b"admitted":  # not that of a job, but producers count it too
                 self._count(name, job, event.kv if is_put else None)
                 (filled if is_put else woken)[name] = None
+            elif part in (b"pause", b"rule"):
+                ruled.append(name)
+                woken |= dict.fromkeys(self._see_rule(name, part, job, event))
             elif part == b"spent":
                 is_owed = is_put and job != BALANCE
                 self.usage.set_spent(name, job, event.kv if is_put else None, is_owed=is_owed)
                 self.metered |= {name: True} if is_owed else {}
             elif part == b"line":
                 (self.backlog.enter_line if is_put else self.backlog.leave_line)(name, job)
-            elif part == b"pause":
-                self.usage.set_pause(name, job, is_set=is_put)
-                ruled.append(name)
-                woken[name] = None
-            elif part == b"rule":
-                self.usage.set_rule(name, event.kv if is_put else None)
-                ruled.append(name)
-                self.metered.update(dict.fromkeys(self.usage.with_ledgers(name), False))
-                concerned = self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
-                woken.update(dict.fromkeys(concerned))
+        if events:
+            self.revision = events[-1].kv.mod_revision
         for ticket, limits in arrived.items():
             self.backlog.arrive(ticket, limits)
         for name in woken:
@@ -120,7 +126,17 @@ class LimitMirror:
         self.lanes.touch((*filled, *woken))
         return ruled
 
-    def _take(self, kvs: Iterable[KeyValue]) -> list[str]:
+    def _see_rule(self, name: str, part: bytes, pause: bytes, event: Event) -> list[str]:
+        """Apply the change of a rule or a pause; return the limits that may have gained room."""
+        is_put = event.kind is EventKind.PUT
+        if part == b"pause":
+            self.usage.set_pause(name, pause, is_set=is_put)
+            return [name]
+        self._set_rule(name, event.kv if is_put else None)
+        self.metered.update(dict.fromkeys(self.usage.with_ledgers(name), False))
+        return self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
+
+    def _take(self, kvs: Sequence[KeyValue]) -> list[str]:
         named = []
         for kv in kvs:
             name, part, job = self._parts(kv.key)
@@ -129,11 +145,11 @@ class LimitMirror:
                 if kv.mod_revision <= self._first_revision and (ticket := ticket_of(job)):
                     self.backlog.add(ticket, [name])
             elif part == b"admitted":
-                self._count(name, job, kv)
+                self._count(name, ticket_of(job) or job, kv)
             elif part == b"line":
                 self.backlog.enter_line(name, job)
             elif part == b"rule":
-                self.usage.set_rule(name, kv)
+                self._set_rule(name, kv)
                 named.append(name)
             elif part == b"pause":
                 self.usage.set_pause(name, job, is_set=True)
@@ -160,15 +176,18 @@ class LimitMirror:
         if bucket:
             self.usage.set_bucket(name, bucket, kv.mod_revision)
 
-    def _count(self, name: str, job: bytes, entry: KeyValue | None) -> None:
+    def _set_rule(self, name: str, kv: KeyValue | None) -> None:
+        self.usage.set_rule(name, kv)
+        self.terms.cache_clear()
+
+    def _count(self, name: str, ticket: Ticket, entry: KeyValue | None) -> None:
         """Note the entry of an admitted job; None if it was deleted."""
-        ticket, usage = ticket_of(job) or job, self.usage
+        usage = self.usage
         is_pending, cost = read_admission(entry.value) if entry and entry.value else (False, 1)
         if entry is None:
             usage.release(name, ticket)
-        else:
-            if usage.occupy(name, ticket, cost) and is_ticket(ticket):
-                self.backlog.expect(queue_in(ticket))
+        elif usage.occupy(name, ticket, cost) and is_ticket(ticket):
+            self.backlog.expect(queue_in(ticket))
         if usage.set_pending(name, ticket, is_pending=is_pending):
             self.metered.setdefault(name, False)
 

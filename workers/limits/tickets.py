@@ -10,6 +10,8 @@ Ticket = bytes
 ITEM_CHARS = 21
 _ID = re.compile(rb"([\w.@-]+):([0-9a-f]{%d})" % ITEM_CHARS)
 _TICKET = re.compile(rb"[0-9a-f]{%d}[\w.@-]+" % ITEM_CHARS)
+ENTRY = re.compile(rb"([^/]+)/(?:waiting|(admitted))/" + _ID.pattern)
+"""The key of a job's entry, from the limit on: limit, "admitted" or None, queue and item."""
 
 
 def ticket_of(job_id: bytes) -> Ticket | None:

@@ -42,12 +42,10 @@ def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | N
     """Return how many more jobs a limit admits; None for any number."""
     if rule is None:
         return None
-    rooms = []
-    if rule.concurrency:
-        rooms.append(max(0, rule.concurrency - admitted))
-    if bucket is not None:
-        rooms.append(tokens(rule, bucket))
-    return min(rooms)
+    slots = max(0, rule.concurrency - admitted)
+    if bucket is None:
+        return slots
+    return min(slots, tokens(rule, bucket)) if rule.concurrency else tokens(rule, bucket)
 
 
 def capacity(rule: Limit) -> int:
@@ -80,8 +78,6 @@ class Usage:
     def __init__(self) -> None:
         self._rules: dict[str, StoredRule] = {}
         self._rule_of = lru_cache(REMEMBERED_MAX)(partial(rule_for, rules=self._rules))
-        self.revisions = lru_cache(REMEMBERED_MAX)(self._revisions)
-        """Returns each rule that could apply to a limit, with its revision; 0 if it is not set."""
         self._admitted: dict[str, set[Ticket]] = {}
         self._promised: set[tuple[str, Ticket]] = set()
         """Those of the admitted jobs that the store has not shown yet."""
@@ -104,7 +100,6 @@ class Usage:
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Note the key of a rule; None if it was removed, and its bucket with it."""
         self._rule_of.cache_clear()
-        self.revisions.cache_clear()
         self._needs.clear()
         self._last_costs.clear()
         if kv is None:
@@ -125,7 +120,8 @@ class Usage:
         """Note a bucket that was stored at a revision."""
         self._buckets[limit] = (bucket, revision)
 
-    def _revisions(self, limit: str) -> tuple[tuple[str, int], ...]:
+    def revisions(self, limit: str) -> tuple[tuple[str, int], ...]:
+        """Return each rule that could apply to a limit, with its revision; 0 if it is not set."""
         rules, names = self._rules, rule_names(limit)
         return tuple([(name, rules[name].revision if name in rules else 0) for name in names])
 
@@ -133,9 +129,10 @@ class Usage:
         """Return how many more jobs a limit admits; None for any number."""
         if limit in self._pauses:
             return 0
-        stored, bucket = self._rate(limit, now_unix_ms)
-        room = room_of(stored.rule, self._units(limit, self._admitted), bucket)
-        return 0 if room is not None and room < self._need(limit) else room
+        rule = self._rule_of(limit).rule
+        bucket = self._rate(limit, now_unix_ms)[1] if rule and rule.rate else None
+        room = room_of(rule, self._units(limit, self._admitted), bucket)
+        return 0 if room and self._needs and room < self._need(limit) else room
 
     # --- costs ---
 
@@ -279,14 +276,15 @@ class Usage:
 
     def release(self, limit: str, ticket: Ticket) -> None:
         """No longer count a job."""
-        admitted = self._admitted.get(limit, set())
-        admitted.discard(ticket)
+        if admitted := self._admitted.get(limit):
+            admitted.discard(ticket)
         self._promised.discard((limit, ticket))
         if limit in self._costs:
             self._costs[limit].pop(ticket, None)
         if not admitted:
-            for by_limit in (self._admitted, self._costs, self._last_costs):
-                by_limit.pop(limit, None)
+            self._admitted.pop(limit, None)
+            self._costs.pop(limit, None)
+            self._last_costs.pop(limit, None)
 
     # --- rates ---
 

@@ -1,0 +1,38 @@
+"""What the rules ask of the admission of a job. No I/O.
+
+It is the same for all jobs with the same limits, so it is worked out once until a rule changes.
+"""
+
+from collections.abc import Mapping
+
+from attrs import frozen
+
+from coord.protocol.requests import Compare
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.transitions import rule_unchanged
+from coord.workers.limits.usage import Usage
+
+
+@frozen
+class Terms:
+    """The terms for some limits.
+
+    Attributes:
+        unchanged: the conditions that their rules are still these, as an ordered set.
+        has_rate: whether one of them has a rate.
+        with_costs: those of them that count units.
+    """
+
+    unchanged: Mapping[Compare, None]
+    has_rate: bool
+    with_costs: tuple[str, ...]
+
+
+def terms_of(places: KeyLayout, usage: Usage, limits: tuple[str, ...]) -> Terms:
+    """Return the terms for these limits under the current rules."""
+    rules = (rule for limit in limits for rule in usage.revisions(limit))
+    return Terms(
+        dict.fromkeys(rule_unchanged(places, *rule) for rule in rules),
+        any(map(usage.has_rate, limits)),
+        tuple(filter(usage.has_cost, limits)),
+    )
