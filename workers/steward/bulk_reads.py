@@ -11,13 +11,14 @@ from coord.recipes.parts.paging import READS_MAX, read_keys
 
 KEYS_MAX = READS_MAX  # released under this name
 NEIGHBOURS_MIN = 8
+SPAN_FACTOR = 2  # keys of the range for each wanted one, so that a few gaps need no second read
 
 
 async def read_neighbours(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
     """Like `read_keys`, for keys that often follow each other; a range costs less than each."""
     if len(keys) < NEIGHBOURS_MIN:
         return await read_keys(client, keys)
-    span = ops.get(min(keys), range_end=ops.key_after(max(keys)), limit=len(keys))
+    span = ops.get(min(keys), range_end=ops.key_after(max(keys)), limit=SPAN_FACTOR * len(keys))
     try:
         (reply,) = (await client.txn(success=[span])).replies
     except CoordError as error:

@@ -2,6 +2,9 @@
 
 import pytest
 
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.paging import read_keys
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
@@ -12,6 +15,7 @@ from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.limits.usage import Usage
+from coord.workers.steward import bulk_reads
 
 
 @pytest.mark.parametrize("waiting_in", ["q", "r"])
@@ -43,3 +47,24 @@ async def test_another_job_makes_it_look_at_few_limits(
             await world.advance(CLAIM_TIMEOUT_MS)
         assert len(await world.items(world.places.queue("other").ready)) == 3
     assert len(looked_at) < 30
+
+
+@in_loop
+async def test_a_round_reads_its_jobs_at_once_although_others_wait_between_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world, read_alone = JobWorld(), []
+    jobs = JobStore(world.client, world.places, world.timer)
+    await LimitStore(world.client, world.places, world.timer).set("t.*", Limit(1))
+    tenants = [n for n in range(40) for _ in range(1 if n % 4 else 2)]
+    await jobs.enqueue_many(NewJob("q", Job("f", limits=(f"t.{n}",))) for n in tenants)
+
+    async def noting(client: KeyStore, keys: list[bytes]) -> list[KeyValue | None]:
+        read_alone.extend(keys)
+        return await read_keys(client, keys)
+
+    monkeypatch.setattr(bulk_reads, "read_keys", noting)
+    async with at_work(world, AdmissionChore):
+        await settle()
+        assert len(await world.items(world.q.ready)) == 40
+    assert not read_alone
