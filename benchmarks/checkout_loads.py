@@ -1,4 +1,4 @@
-"""coord's side of the comparisons with etcd and Celery, as short runs for `compare_checkouts`.
+"""Short runs for `compare_checkouts`: coord's side of the comparisons, and a failover.
 
 This file is run by the Python of a checkout, and imports that checkout's benchmarks. It prints the
 names of its loads, and then the figures of each load whose name it reads, as lines of JSON.
@@ -8,12 +8,16 @@ import json
 import statistics
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import coord
+from coord.testing.local_cluster import free_base_port
 
 if TYPE_CHECKING or Path("benchmarks").is_dir():
     from benchmarks import compare_etcd, compare_gateway, compare_jobs, workloads
@@ -28,6 +32,7 @@ Figures = dict[str, float]
 Loads = dict[str, Callable[[], Figures]]
 
 SHARE = 0.25  # of the length of a run beside etcd
+PATIENCE_MS = 60_000
 
 
 @contextmanager
@@ -101,7 +106,27 @@ def jobs(folder: Path, port: int) -> Iterator[Loads]:
         system.stop()
 
 
-SUITES = {"keys": keys, "gateway": gateway, "jobs": jobs}
+@contextmanager
+def failover(folder: Path, port: int) -> Iterator[Loads]:
+    """The time from the kill of a leader until its client's next write is acknowledged."""
+
+    def run() -> Figures:
+        with (
+            tempfile.TemporaryDirectory(dir=folder) as own,
+            _cluster(Path(own), port or free_base_port(3)) as cluster,
+            coord.connect(cluster.endpoints, timeout_ms=PATIENCE_MS) as client,
+        ):
+            client.put("before")
+            leader = cluster.leader()["name"]
+            began_s = time.perf_counter()
+            cluster.kill(leader)
+            client.put("after")
+            return {"write after the kill, ms": 1000 * (time.perf_counter() - began_s)}
+
+    yield {"killed leader": run}
+
+
+SUITES = {"keys": keys, "gateway": gateway, "jobs": jobs, "failover": failover}
 
 
 def main(suite: str, port: str) -> None:

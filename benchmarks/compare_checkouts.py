@@ -1,6 +1,6 @@
-"""The loads of `make bench-etcd` and `make bench-jobs` on two checkouts, each with its own .venv.
+"""Keys, the gateway, jobs and a failover on two checkouts, each with its own .venv.
 
-    python -m benchmarks.compare_checkouts ../last-release . [keys] [gateway] [jobs]
+    python -m benchmarks.compare_checkouts ../last-release . [keys] [gateway] [jobs] [failover]
 
 The speed of a shared machine changes within seconds. Both checkouts therefore keep their clusters
 running, and take turns with runs of about a second, while the other's processes are stopped. A

@@ -61,6 +61,11 @@ RUNS = (
         {"APART": (), "AWAKE_S": 0, "PAIRS_MIN": 1, "BASE_PORTS": (0, 0)}, judges_speed=True,
     ),
     Run(
+        "compare_checkouts CHECKOUT CHECKOUT failover --rounds 1 --pairs 1",
+        r"write after the kill, ms \| # \| # \| # \(# to #\)",
+        {"APART": (), "AWAKE_S": 0, "PAIRS_MIN": 1, "BASE_PORTS": (0, 0)}, judges_speed=True,
+    ),
+    Run(
         f"compare_etcd {ONCE} --only 'put, 1 in' --base-port PORT", "put, 1 in flight # # # # # #",
         {"IDLE_S": 0.1}, ETCD, judges_speed=True,
     ),
