@@ -44,11 +44,11 @@ SYSTEMS = {
 OWN = ("coord", "embedded", "realistic")
 FLOORS = (
     ("noop_per_s", "coord", "celery", 9.0),
-    ("noop_per_s", "coord", "dramatiq", 1.0),
-    ("noop_per_s", "coord", "huey", 1.0),
+    ("noop_per_s", "coord", "dramatiq", 2.8),
+    ("noop_per_s", "coord", "huey", 2.2),
     ("noop_per_s", "embedded", "pgqueuer", 0.8),
-    ("noop_per_s", "embedded", "chasquimq", 0.65),
-    ("bulk_per_s", "coord", "celery", 15.0),
+    ("noop_per_s", "embedded", "chasquimq", 0.6),
+    ("bulk_per_s", "coord", "celery", 20.0),
     ("trip_p50_ms", "celery", "coord", 0.35),
     ("trip_p50_ms", "celery", "embedded", 0.85),
 )

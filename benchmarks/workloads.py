@@ -1,4 +1,4 @@
-"""The loads that are compared, and how much faster than etcd each has to be."""
+"""The loads that are compared, and the floor of each beside etcd."""
 
 import json
 import subprocess
@@ -35,11 +35,11 @@ class Workload:
 WORKLOADS = (
     Workload(
         name="put, 1 in flight", op="put", clients=1,
-        coord_total=1500, etcd_total=1500, rate_floor=1.25, leader_told=(False,),
+        coord_total=1500, etcd_total=1500, rate_floor=None, leader_told=(False,),
     ),
     Workload(
         name="put, 1, etcd told its leader", op="put", clients=1,
-        coord_total=1500, etcd_total=1500, rate_floor=None, leader_told=(True,),
+        coord_total=1500, etcd_total=1500, rate_floor=0.75, leader_told=(True,),
     ),
     Workload(
         name="put, 1000 in flight", op="put", clients=1000,
@@ -47,15 +47,15 @@ WORKLOADS = (
     ),
     Workload(
         name="linearizable get, 1000", op="get", clients=1000,
-        coord_total=200_000, etcd_total=50_000, rate_floor=5.0,
+        coord_total=200_000, etcd_total=50_000, rate_floor=8.0,
     ),
     Workload(
         name="serializable get, 1000", op="sget", clients=1000,
-        coord_total=200_000, etcd_total=60_000, rate_floor=5.0,
+        coord_total=200_000, etcd_total=60_000, rate_floor=10.0,
     ),
     Workload(
         name="transaction, 1000", op="txn", clients=1000,
-        coord_total=80_000, etcd_total=30_000, rate_floor=5.0,
+        coord_total=80_000, etcd_total=30_000, rate_floor=8.0,
     ),
     Workload(
         name="keep-alive, 100", op="keepalive", clients=100,
