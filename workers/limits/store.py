@@ -14,7 +14,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
-from coord.recipes.parts.paging import Pages, read_each
+from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
@@ -102,6 +102,16 @@ class LimitView:
     def line(self) -> Line:
         """The part of this view that `decide` needs."""
         return Line(self.room, [job for job, _ in self.waiting])
+
+
+async def read_rules(
+    client: JobClient, places: KeyLayout, limits: Sequence[str]
+) -> dict[str, Limit | None]:
+    """Return the rule that applies to each limit; it costs far less than `read_limits`."""
+    names = list(dict.fromkeys(name for limit in limits for name in rule_names(limit)))
+    found = zip(names, await read_keys(client, list(map(places.rule, names))), strict=True)
+    rules = {name: stored_rule(name, kv) for name, kv in found if kv}
+    return {limit: rule_for(limit, rules).rule for limit in limits}
 
 
 async def read_limits(

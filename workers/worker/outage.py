@@ -15,10 +15,9 @@ import structlog
 from coord.client.retrying import until_answered
 from coord.client.session import Session
 from coord.recipes.parts.interfaces import KeptLease
-from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.names import BUILT_IN_LIMITS
-from coord.workers.limits.store import read_limits
+from coord.workers.limits.store import read_rules
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import WorkerSettings
@@ -43,12 +42,10 @@ class OutageGuard:
         session: KeptLease,
         settings: WorkerSettings,
         pool: ChildPool,
-        timer: Timer,
     ) -> None:
         self._client = client
         self._settings = settings
         self._pool = pool
-        self._timer = timer
         # Any other session ends by its own clock, and is never in doubt.
         self._patient = session if isinstance(session, Session) and session.patient else None
         ttl_s = settings.ttl_ms / 1000
@@ -101,11 +98,9 @@ class OutageGuard:
             self._is_exclusive_by_limit = known | await self._read_rules(unknown)
 
     async def _read_rules(self, limits: list[str]) -> dict[str, bool]:
-        windows, places = dict.fromkeys(limits, 0), self._settings.places
-        views = await until_answered(
-            lambda: read_limits(self._client, places, windows, self._timer.now_unix_ms())
-        )
-        return {name: bool(view.rule and view.rule.concurrency) for name, view in views.items()}
+        places = self._settings.places
+        rules = await until_answered(lambda: read_rules(self._client, places, limits))
+        return {name: bool(rule and rule.concurrency) for name, rule in rules.items()}
 
     def _sure_for_s(self) -> float:
         return math.inf if self._patient is None else self._patient.sure_for_ms / 1000

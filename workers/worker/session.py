@@ -198,7 +198,7 @@ class WorkerSession:
         )
         self.breaker = CircuitBreaker(client, places, settings.name, self._on_circuit_change)
         self._exit_rules = ExitRules(settings, tally, self._held)
-        self._outages = OutageGuard(client, session, settings, pool, timer)
+        self._outages = OutageGuard(client, session, settings, pool)
         self._shutdown = Shutdown()
         self._elections = Elections(client, session, settings, pool, timer)
         self._claimer = JobClaimer(client, session, settings, self)

@@ -8,6 +8,7 @@ from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, Limit, LimitStore
 from coord.workers.limits.chore import AdmissionChore
+from coord.workers.limits.store import read_rules
 
 
 async def _admitted(limits: LimitStore) -> dict[str, int]:
@@ -25,6 +26,8 @@ async def test_the_own_rule_applies_and_otherwise_that_of_the_longest_pattern() 
         for name in [*expected] * 5:
             await world.enqueue(Job("f", limits=(name,)))
         assert await _admitted(limits) == expected
+        rules = {name: None if count == 5 else Limit(count) for name, count in expected.items()}
+        assert await read_rules(world.client, world.places, list(expected)) == rules
         assert [(await limits.show(name)).pattern for name in ("t.a", "t.small")] == ["t.*", ""]
         assert await limits.remove("t.small")
         assert await _admitted(limits) == expected | {"t.small": 2}
