@@ -34,7 +34,7 @@ PATIENCE_S = 60.0
 IMPORT_MS, MODULES = "import: processor time, ms", "import: modules"
 START_MS, START_CPU_MS = "first job: after ms", "first job: processor time, ms"
 IDLE_MS, WAKES, WRITTEN = "idle: processor time, ms/s", "idle: wake-ups/s", "idle: written, KB/s"
-MOST_BESIDE_CELERY = {IMPORT_MS: 1.5, START_CPU_MS: 2.2, IDLE_MS: 3.0}
+MOST_BESIDE_CELERY = {IMPORT_MS: 1.2, START_CPU_MS: 1.2, IDLE_MS: 3.0}
 WRITTEN_KB_S_MAX = 4.0
 
 _BODY = """
@@ -151,11 +151,12 @@ def _used(*pids: int) -> Figures:
         for process in (first, *first.children(recursive=True)):
             with suppress(psutil.NoSuchProcess, FileNotFoundError, ProcessLookupError):
                 used[IDLE_MS] += 1000 * sum(process.cpu_times()[2:4])  # of its ended children
-                used[WAKES] += process.num_ctx_switches().voluntary
                 used[WRITTEN] += process.io_counters().write_bytes / 1000
-                # Exact to a nanosecond, while `cpu_times` counts in steps of 10 ms.
-                for thread in Path(f"/proc/{process.pid}/task").glob("*/schedstat"):
-                    used[IDLE_MS] += int(thread.read_text().split()[0]) / 1e6
+                for thread in Path(f"/proc/{process.pid}/task").iterdir():
+                    # Exact to a nanosecond, while `cpu_times` counts in steps of 10 ms.
+                    used[IDLE_MS] += int((thread / "schedstat").read_text().split()[0]) / 1e6
+                    status = (thread / "status").read_text().split()
+                    used[WAKES] += int(status[status.index("voluntary_ctxt_switches:") + 1])
     return used
 
 
