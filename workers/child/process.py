@@ -101,7 +101,7 @@ class ProcessState:
         self._folder_fd = os.open(".", getattr(os, "O_PATH", os.O_RDONLY))
         self._umask = os.umask(0)
         os.umask(self._umask)
-        self._environment = _environment(os).copy()
+        self._environ, self._environment = os.environ, _environment(os).copy()
         self._locale = locale.setlocale(locale.LC_ALL)
         self._handlers = list(map(_handler_of, _SIGNALS))
         self._loggers = LoggerSettings()
@@ -153,6 +153,7 @@ class ProcessState:
         """Undo the changes of jobs; a change that cannot be undone is logged and left."""
         if self._importing:  # its changes are not known yet
             return
+        os.environ = self._environ  # noqa: B003 - a job may have put a copy in its place
         parts: tuple[Callable[[], None], ...] = self._parts
         if self._setters.were_called:
             self._setters.were_called = False

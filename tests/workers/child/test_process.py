@@ -32,6 +32,7 @@ CHANGES = (
     "del os.environ['KEPT']",
     "os.environb.update({b'KEPT': b'2'})",
     "os.environ.clear()",
+    "os.environ = {**os.environ, 'NEW': '1'}",
     "os.environ['TZ'] = 'ABC-3'; time.tzset()",
     "signal.signal(signal.SIGHUP, print)",
     "sys.stdout.reconfigure(errors='strict')",
