@@ -26,7 +26,7 @@ from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import Move, admit_if, end_held
+from coord.workers.jobs.transitions import Move, admit_if, end_held, queue_limit
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
@@ -81,6 +81,19 @@ async def test_enqueuing_in_bulk_gives_the_same_ids_and_keys(
     in_bulk = await enqueued()
     monkeypatch.setattr(enqueue, "_place_like", lambda *_: None)
     assert await enqueued() == in_bulk
+
+
+@in_loop
+async def test_each_job_of_a_bulk_is_under_the_limit_of_its_queue() -> None:
+    world = JobWorld()
+    await LimitStore(world.client, PLACES, world.timer).set(queue_limit("q"), Limit(1))
+    jobs = JobStore(world.client, PLACES, world.timer)
+    await jobs.enqueue_many(NewJob("q", Job("f", {"n": n})) for n in range(5))
+    parked = (await world.client.get(world.q.parked, prefix=True)).kvs
+    limits = (queue_limit("q"),)
+    assert [kv.value for kv in parked] == [
+        encode_job(Job("f", {"n": n}, limits=limits)) for n in range(5)
+    ]
 
 
 @pytest.mark.parametrize("race", ["cancel", "new rule"])

@@ -30,11 +30,14 @@ def judged(found: HeldJob, outcome: Outcome) -> Verdict:
 
 
 def test_a_return_is_an_ending_with_the_result_and_the_claims_token() -> None:
-    verdict = judged(held(Job("f", tags=("a",))), Finished(1, 10, b"42", log="said"))
+    job = Job("f", tags=("a",), created_unix_ms=NOW - 9)
+    verdict = judged(held(job), Finished(1, 10, b"42", log="said"))
     assert isinstance(verdict, End)
     ending = verdict.ending
     assert (ending.state, ending.token, ending.attempt, ending.worker) == (State.DONE, 7, 1, "w")
     assert (bytes(ending.result), ending.log, ending.tags) == (b"42", "said", ("a",))
+    times = (ending.created_unix_ms, ending.started_unix_ms, ending.ended_unix_ms)
+    assert times == (NOW - 9, NOW - 5, NOW)
 
 
 def test_a_failure_waits_for_its_backoff_with_jitter_before_the_next_attempt() -> None:
