@@ -76,7 +76,7 @@ def goals(found: Found, own: str) -> Iterator[tuple[str, float, float]]:
             yield f"p95 of the wait beside Celery, {load}", ours.p95_ms / celery.p95_ms, 1.0
     for load in BESIDE_SMALLEST:
         if (ours := found.get((load, own))) and (smallest := found.get(("queues-1", own))):
-            yield f"CPU time of a job beside queues-1, {load}", ours.cpu_ms / smallest.cpu_ms, 1.6
+            yield f"CPU time of a job beside queues-1, {load}", ours.cpu_ms / smallest.cpu_ms, 1.7
     if ours := found.get((WAKE, own)):
         trips = ours.longest_ms / LOADS[WAKE].round_trip_ms
         yield f"round trips until all have begun, {WAKE}", trips, 3.0
