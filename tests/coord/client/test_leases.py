@@ -201,3 +201,11 @@ def test_only_the_cluster_ends_a_patient_lease(still_there: bool) -> None:
     answer(bench, renewals(bench)[-1][1], TTL_MS if still_there else 0)
     assert (loss.at_ms == 0.0) == still_there
     assert (kept.held_until_ms > bench.now_ms) == still_there
+
+
+def test_a_lease_is_sure_only_while_it_is_kept() -> None:
+    bench, _ = keeping(7)
+    leases = bench.core.leases
+    assert (leases.held_until_ms(7), leases.held_until_ms(8)) == (bench.now_ms + TTL_MS, 0)
+    bench.core.release(7)
+    assert leases.held_until_ms(7) == 0

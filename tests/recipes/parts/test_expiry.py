@@ -6,7 +6,7 @@ import pytest
 
 from coord.errors import ErrorCode, Refused, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
-from coord.protocol.requests import LeaseTimeToLive, LeaseTimeToLiveReply
+from coord.protocol.requests import LeaseGrantReply, LeaseTimeToLive, LeaseTimeToLiveReply
 from coord.recipes.parts.expiry import KEYS_MAX, ExpiryLeases, ttl_class
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.testing.hand_timer import HandTimer
@@ -37,7 +37,14 @@ async def test_a_lease_bears_only_so_many_keys() -> None:
 
 @in_loop
 async def test_those_who_ask_at_once_share_a_lease() -> None:
-    leases = ExpiryLeases(LocalCluster().client(), HandTimer())
+    client = LocalCluster().client()
+
+    class Distant:
+        async def grant(self, ttl_ms: int, lease: int = 0) -> LeaseGrantReply:
+            await asyncio.sleep(0)  # the others ask meanwhile
+            return await client.grant(ttl_ms, lease)
+
+    leases = ExpiryLeases(Distant(), HandTimer())
     assert len(set(await asyncio.gather(*(leases.lease_for(60_000) for _ in range(20))))) == 1
 
 

@@ -122,7 +122,7 @@ def test_only_the_first_message_during_a_job_waits(pipe: Pipe) -> None:
 
 
 def test_jobs_without_messages_never_wake_it(pipe: Pipe) -> None:
-    if not hasattr(channel.select, "epoll"):
+    if not hasattr(vars(channel)["select"], "epoll"):
         pytest.skip("only epoll can be changed by another thread")
     pauses: list[float] = []
     listener = Listener(pipe.channel, pipe.take, pauses.append)
