@@ -42,8 +42,11 @@ def test_a_break_that_only_a_call_notices_is_read(
             is_read.set()
             return [LinkEvent.DOWN, LinkEvent.UP]
 
-        channel.receive, channel.send, channel.link_events = receive, send, link_events
-        channel.cork = lambda is_on: is_on or notice("uncork")
+        def cork(*, is_on: bool) -> None:
+            notice("cork" if is_on else "uncork")
+
+        for method in (receive, send, link_events, cork):
+            monkeypatch.setattr(channel, method.__name__, method)
         monkeypatch.setattr(ClientCore, "has_claim_due", lambda *_: call == "uncork")
         await client.put("second")
         await asyncio.wait_for(is_read.wait(), 30)
