@@ -366,8 +366,8 @@ class _Round:
         for ticket in sorted(jobs, key=lambda each: each not in saved_for) if saved_for else jobs:
             kv, job = jobs[ticket]
             queue = self._queues.get(ticket[ITEM_CHARS:]) or self._look_up_queue(ticket)
-            terms, is_open = self._mirror.terms(job.limits), queue.access.is_open
-            if not (is_open or queue.access.lets_start(kv, job)):
+            terms, is_gated = self._mirror.terms(job.limits), not queue.access.is_open
+            if is_gated and not queue.access.lets_start(kv, job):
                 self._backlog.withhold(ticket, job.limits)
             elif not self._backlog.is_first(ticket, job.limits):
                 self._backlog.add(ticket, job.limits)
@@ -375,7 +375,7 @@ class _Round:
                 self._backlog.put_back(ticket, chosen[ticket])
                 repairs.append(_under_queue_limit(self._term.places, job_of(ticket), kv, job))
             elif self._occupy(ticket, chosen[ticket], job, terms.with_costs):
-                if not is_open or terms.has_rate or terms.with_costs or ticket in single:
+                if is_gated or terms.has_rate or terms.with_costs or ticket in single:
                     moves[ticket] = self._admission(ticket, jobs, queue, terms)
                 else:
                     queue.in_bulk[ticket] = terms
