@@ -166,7 +166,7 @@ class Node:
         """What continuous backups read."""
         self.probes = frontend.probes
         """Requests from other threads."""
-        self.listen: Callable[[], None] = lambda: None
+        self.listen: Callable[[], object] = lambda: None
         """Receives messages during a long iteration; set by the owner of the sockets."""
         self.accepts: Callable[[], bool] = lambda: True
         """Whether the system lets this process accept connections; set by the owner of the sockets.

@@ -16,7 +16,7 @@ _adopting = threading.Lock()
 def adopting_orphans() -> Iterator[None]:
     """Be a subreaper: descendants that lose their parent meanwhile become children of this process.
 
-    Some sandboxes do not allow that; `is_child` tells whether it has worked.
+    Some sandboxes do not allow that; `is_living_child` tells whether it has worked.
     """
     prctl, before = ctypes.CDLL(None).prctl, ctypes.c_int()
     with _adopting:
@@ -28,13 +28,12 @@ def adopting_orphans() -> Iterator[None]:
             prctl(_PR_SET_CHILD_SUBREAPER, before.value, 0, 0, 0)
 
 
-def is_child(pid: int) -> bool:
-    """Tell whether a process is a child of this one."""
+def is_living_child(pid: int) -> bool:
+    """Tell whether a process is a child of this one, and lives; if it has ended, it is reaped."""
     try:
-        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        return os.waitpid(pid, os.WNOHANG)[0] == 0
     except ChildProcessError:
         return False
-    return True
 
 
 def exit_code_of(pid: int) -> asyncio.Future[int]:

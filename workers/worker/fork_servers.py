@@ -14,7 +14,7 @@ from typing import ClassVar, Self, cast
 import structlog
 
 from coord.process.echo import Echo
-from coord.process.orphans import adopting_orphans, exit_code_of, is_child
+from coord.process.orphans import adopting_orphans, exit_code_of, is_living_child
 from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import INDEX_DIGITS, Exited, Forked, Frames, NotLoaded, from_child
 from coord.workers.worker.child_process import DRAIN_S, ChildProcess, child_command
@@ -196,7 +196,7 @@ class Template(ForkServer):
             self._request(index, pipes)
             with self._requests.makefile("rb") as answers:
                 pid = int(answers.readline())
-            if is_child(pid):
+            if is_living_child(pid):
                 stdin.write(b".")
                 return pid, exit_code_of(pid)
         self._requests.close()  # it has failed, so later children are programs at once

@@ -55,7 +55,7 @@ def test_a_greeting_does_not_keep_a_member_awake() -> None:
 
 def test_a_greeting_brings_no_slow_tick_forward_but_takes_one_along_that_is_due() -> None:
     lone, looks = rested(), []
-    lone.node.parts.memory.check_members = lambda _troubles, now_ms: looks.append(now_ms)  # type: ignore[method-assign]
+    lone.node.parts.memory.check_members = lambda own, now_ms: looks.append(now_ms)  # type: ignore[method-assign]
     began_ms = lone.clock.now_ms()
     for pause_ms in (300, 300, 430):
         lone.clock.advance(pause_ms)

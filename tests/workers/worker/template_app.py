@@ -8,9 +8,11 @@ from pathlib import Path
 from coord.workers import App
 
 app = App()
-Path(os.environ["BIRTHS"], str(os.getpid())).write_text(
+birth = Path(os.environ["BIRTHS"], str(os.getpid()))
+birth.write_text(
     json.dumps([os.environ["COORD_PROCESS_INDEX"], os.getppid(), "--template" in sys.argv])
 )
+birth.rename(birth.with_suffix(".json"))  # whole or not at all, even if this child is killed
 
 
 @app.job

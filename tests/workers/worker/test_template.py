@@ -1,6 +1,5 @@
 """The first children are forks of a process that has imported only coord."""
 
-import asyncio
 import json
 import os
 import signal
@@ -37,7 +36,7 @@ def births(monkeypatch, tmp_path):
     shifted_clock.skip_if_shifted(shifted_clock.FORKS)
     (folder := tmp_path / "births").mkdir()
     monkeypatch.setenv("BIRTHS", str(folder))
-    return lambda: {int(each.name): json.loads(each.read_text()) for each in folder.iterdir()}
+    return lambda: {int(each.stem): json.loads(each.read_text()) for each in folder.glob("*.json")}
 
 
 @asynccontextmanager
@@ -70,13 +69,12 @@ async def test_forks_import_the_application_and_belong_to_the_worker_alone(birth
 
 @in_loop
 async def test_a_fork_ends_like_a_program_and_is_replaced_by_one(store, births):
-    async with working(store.client, APP, slots=2) as worker:
-        crashed = await ended(store, Job("crash", attempts_max=1))
-        async with asyncio.timeout(60):
-            while len(worker.pids) < 2:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
-        assert "--template" not in psutil.Process(worker.pids[-1]).cmdline()
-    assert (crashed.cause, crashed.log) == ("child process exited with code 7", "last words")
+    async with working(store.client, APP, slots=2):
+        ends = [await ended(store, Job("crash", attempts_max=1)) for _ in range(3)]
+    assert {(end.cause, end.log) for end in ends} == {
+        ("child process exited with code 7", "last words")
+    }
+    assert sum(is_fork for _, _, is_fork in births().values()) == 2 < len(births())
 
 
 @pytest.mark.parametrize(
