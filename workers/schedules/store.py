@@ -1096,8 +1096,11 @@ class ScheduleStore:
         )
 
     async def _sheet_planner(self, next_period: bool, progress: Progress | None) -> SheetPlanner:
+        async def stored() -> Sequence[Schedule]:
+            return [each.schedule for each in await self.list()]
+
         catalog, now_unix_ms = await self._catalog(), self.timer.now_unix_ms()
-        return SheetPlanner(self.plan_many, catalog, now_unix_ms, next_period, progress)
+        return SheetPlanner(self.plan_many, stored, catalog, now_unix_ms, next_period, progress)
 
     @cached_property
     def _days(self) -> DayList:

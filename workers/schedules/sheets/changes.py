@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Literal
 
-from attrs import Factory, field, frozen
+import msgspec
+from attrs import Factory, evolve, field, frozen
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
@@ -140,6 +141,7 @@ class SheetPlanner:
     """Plans one import or edit; see the methods of `ScheduleStore` for the contracts."""
 
     plan_many: Callable[..., Awaitable[Sequence[Planned]]]
+    stored: Callable[[], Awaitable[Sequence[Schedule]]]
     catalog: Catalog
     now_unix_ms: int
     next_period: bool
@@ -161,7 +163,7 @@ class SheetPlanner:
             request.changes[name] = partial(
                 with_cells, name, row=row, catalog=self.catalog, style=style
             )
-        return await self._plan(request)
+        return await self._with_twins(await self._plan(request), rows)
 
     async def of_edit(
         self, names: Collection[str], cells: Mapping[str, str], replace: tuple[str, str] | None
@@ -207,6 +209,26 @@ class SheetPlanner:
             tuple(changed),
         )
 
+    async def _with_twins(self, plan: ChangePlan, in_file: Collection[str]) -> ChangePlan:
+        """Warn of new rows that repeat a schedule outside the file, as a renamed row does."""
+        if not any(each.is_new for each in plan.changes):
+            return plan
+        others = {
+            _work(each): each.name
+            for each in await self.stored()
+            if each.name not in in_file and not each.paused
+        }
+
+        def warned(change: RowChange, new: Schedule | None) -> RowChange:
+            will_run = change.is_new and change.next_unix_ms is not None
+            if not (will_run and new and (twin := others.get(_work(new)))):
+                return change
+            text = f"{twin} does the same at the same times; if you renamed that row, remove {twin}"
+            return evolve(change, warnings=(*change.warnings, text))
+
+        changes = map(warned, plan.changes, (each.after for each in plan.planned))
+        return evolve(plan, changes=tuple(changes))
+
     def _shown(self, row: int, plan: Planned, *, is_lossy: bool) -> RowChange:
         old, new = plan.before, plan.after
         assert new is not None
@@ -223,6 +245,12 @@ class SheetPlanner:
         due = None if new.paused else next_due(new.rule, self.now_unix_ms)
         warnings = (*plan.warnings, _LOST) if is_lost else plan.warnings
         return RowChange(row, plan.name, new.title, old is None, cells, due, warnings, plan.repeats)
+
+
+def _work(schedule: Schedule) -> bytes:
+    """Return a value that schedules share if they start the same call at the same times."""
+    call = schedule.job.name, schedule.job.args, schedule.pipeline, schedule.params
+    return msgspec.json.encode((repr(schedule.rule), call), order="sorted")
 
 
 def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
