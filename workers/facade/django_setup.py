@@ -38,6 +38,14 @@ def set_up_django() -> bool:
     return True
 
 
+def lacks_settings(error: Exception) -> bool:
+    """Tell whether Django has raised this because nobody has named its settings."""
+    conf = sys.modules.get("django.conf")
+    if conf is None or conf.settings.configured or os.environ.get("DJANGO_SETTINGS_MODULE"):
+        return False
+    return isinstance(error, sys.modules["django.core.exceptions"].ImproperlyConfigured)
+
+
 def _repeat_launch(path: list[str], argv: list[str]) -> None:
     """Run manage.py with a command that does nothing, for whatever else it prepares."""
     sys.path[:] = dict.fromkeys((*path, *sys.path))

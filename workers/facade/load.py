@@ -3,14 +3,16 @@
 import importlib.util
 import sys
 from collections.abc import Iterable
+from pathlib import Path
 from types import ModuleType
 
 from coord.workers.facade.app import App
-from coord.workers.facade.django_setup import DjangoConnections, set_up_django
+from coord.workers.facade.django_setup import DjangoConnections, lacks_settings, set_up_django
 from coord.workers.facade.importing import import_all, imported, not_found
 
 NAMES_TOLD = 10
 APPS_TOLD = 3
+_FOR_DJANGO = "; for Django, set DJANGO_SETTINGS_MODULE and name coord.django.backends:default"
 
 
 def load_app(path: str, include: Iterable[str] = ()) -> App:
@@ -31,12 +33,15 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
     if not name or (colon and not attribute):
         raise not_found(f"{path!r} is not of the form package.module:attribute")
     uses_django = set_up_django()  # before any module imports a model
-    if colon:
-        found = getattr(imported(path, name), attribute, None)
-        if not isinstance(found, App):
-            raise not_found(f"{path}: {attribute!r} is not an App")
-    else:
-        found = _only_app(name)
+    try:
+        found = getattr(imported(path, name), attribute, None) if colon else _only_app(name)
+    except Exception as error:
+        if not lacks_settings(error):
+            raise
+        why = "Django has no settings; set DJANGO_SETTINGS_MODULE as your manage.py does"
+        raise not_found(f"{path}: {why}") from error
+    if not isinstance(found, App):
+        raise not_found(f"{path}: {attribute!r} is not an App")
     for each in dict.fromkeys((*found.include, *include)):
         import_all(imported(each, each))
     if uses_django and not any(isinstance(each, DjangoConnections) for each in found.hooks):
@@ -62,7 +67,8 @@ def _only_app(name: str) -> App:
         raise not_found(f"{name}: {len(apps)} Apps found; name one of them: {there}")
     public = sorted(each for each in vars(module) if not each.startswith("_"))
     there = ", ".join(public[:NAMES_TOLD]) or "nothing"
-    raise not_found(f"{name}: there is no App; found: {there}{_elsewhere(name)}")
+    advice = _elsewhere(name) + (_FOR_DJANGO if Path("manage.py").exists() else "")
+    raise not_found(f"{name}: there is no App; found: {there}{advice}")
 
 
 def _elsewhere(name: str) -> str:

@@ -2,6 +2,8 @@
 
 import importlib
 import itertools
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -99,3 +101,21 @@ def test_a_program_finds_an_included_job_by_its_name(package: Path) -> None:
     write(package, "app", APP.format("app", [f"{name}.mail"]))
     write(package, "mail", JOB.format(package=name, name="send"))
     assert importlib.import_module(f"{name}.app").app.job_type("send").name == "send"
+
+
+def test_in_a_django_project_its_application_is_named(
+    package: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(package.parent)
+    Path("manage.py").touch()
+    with pytest.raises(AppNotFound, match=r"no App; .* name coord.django.backends:default$"):
+        load_app(package.name)
+
+
+def test_django_without_settings_is_told_how_to_name_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("django_tasks")
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    command = [sys.executable, "-m", "coord.cli", "diff", "-A", "coord.django.backends:default"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "set DJANGO_SETTINGS_MODULE as your manage.py does" in done.stderr
+    assert "Traceback" not in done.stderr
