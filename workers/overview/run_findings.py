@@ -52,7 +52,7 @@ def _schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Finding]:
     if missed is not None and health.is_overdue:
         yield error(about, f"{missed.cause}; {see}").named("overdue", missed.count)
     elif missed is not None and now_unix_ms - missed.deadline.at_unix_ms < RECENT_MS:
-        yield note(about, f"has caught up after a missed deadline: {missed.cause}")
+        yield note(about, f"{missed.cause}; that run or a later one has caught up")
     last = due_text(local_time(state.last_skipped_unix_ms, health.schedule.rule.zone))
     if health.skipping:
         which = (

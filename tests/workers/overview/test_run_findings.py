@@ -89,3 +89,15 @@ async def test_a_paused_backfill_is_named_but_no_wait_for_a_time(
     await kit.schedules.pause_backfill("nightly")
     assert await _doctor(kit) == ["a backfill is paused: 1 of 3 runs started, 1 at a time"]
     assert await _metrics(kit) == {"schedule_backfill_remaining": 2}
+
+
+@_in_kit
+async def test_a_later_night_does_not_make_a_failed_one_look_repaired(
+    kit: AsyncKit, nightly: Nightly
+) -> None:
+    await nightly.app.schedule_async("nightly", "0 3 * * *", nightly.pipeline(), finish_by="07:00")
+    nightly.broken = {8}
+    await kit.advance(days=2)
+    found = findings(await find_facts(kit.store))
+    (text,) = [each.text for each in found if each.about == "schedule nightly"]
+    assert text.endswith("it had failed; that run or a later one has caught up")
