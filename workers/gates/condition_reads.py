@@ -45,7 +45,7 @@ from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
 from coord.workers.jobs.run_info import RunInfo
 
-_UNFINISHED = ("ready", "parked", "running", "delayed or awaiting a retry")
+_UNFINISHED = ("ready", "parked", "running", "delayed, asleep or awaiting a retry")
 PAGE_JOBS = 512
 
 
