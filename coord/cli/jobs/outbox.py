@@ -3,6 +3,7 @@
 import functools
 import logging
 import signal
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -113,7 +114,7 @@ def relay_(relay: Relay, once: bool, parent_pid: int | None) -> int:
     """
     if parent_pid is not None:
         die_with_parent(parent_pid, signal.SIGKILL)
-    logging.basicConfig(format="%(asctime)s [%(levelname)s] %(message)s")
+    logging.basicConfig(handlers=[_log_handler()])
     if once:
         relay.run_once()
     else:
@@ -123,6 +124,15 @@ def relay_(relay: Relay, once: bool, parent_pid: int | None) -> int:
             signal.sigwait(ending)
     click.echo(f"{relay.relayed} rows enqueued")
     return ExitCode.OK
+
+
+def _log_handler() -> logging.Handler:
+    """Return a handler that writes times in UTC, like the worker whose log the relay shares."""
+    line = "%(asctime)s.%(msecs)03dZ [%(levelname)s] %(message)s"
+    formatter, handler = logging.Formatter(line, "%Y-%m-%dT%H:%M:%S"), logging.StreamHandler()
+    formatter.converter = time.gmtime
+    handler.setFormatter(formatter)
+    return handler
 
 
 @outbox.command(name="status")
