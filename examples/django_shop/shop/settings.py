@@ -13,6 +13,7 @@ if not find_spec("django.tasks"):  # before Django 6
 TASKS = {
     "default": {
         "BACKEND": "coord.django.Backend",
+        "QUEUES": [],  # any queue; Django's default is only "default"
         "OPTIONS": {
             "strict": True,
             "space": "django-shop/",
