@@ -3,7 +3,8 @@
 import os
 import select
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 
 import attrs
@@ -24,6 +25,26 @@ class Pipe:
     asks_fd: int
     taken: list[ToChild | None] = attrs.Factory(list)
     news: threading.Semaphore = attrs.Factory(lambda: threading.Semaphore(0))
+    listener: Listener | None = None
+    is_closed: bool = False
+
+    def listen(self, pause: Callable[[float], None] = time.sleep) -> Listener:
+        def until_closed(duration_s: float) -> None:
+            if not self.is_closed:
+                pause(duration_s)
+
+        self.listener = Listener(self.channel, self.take, until_closed)
+        return self.listener
+
+    def close(self) -> None:
+        """Let the listener read the end of the pipe, which alone ends its thread."""
+        assert self.listener is not None
+        if not self.is_closed:
+            self.is_closed = True
+            os.close(self.asks_fd)
+            self.listener.begin()
+            while None not in self.taken:
+                self.wait()
 
     def ask(self, message: ToChild) -> None:
         os.write(self.asks_fd, pack(message))
@@ -48,12 +69,13 @@ def pipe(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
     answers_fd = os.open(os.devnull, os.O_WRONLY)
     made = Pipe(Channel(asked_fd, answers_fd), asks_fd)
     yield made
-    for fd in (asked_fd, asks_fd, answers_fd):
+    made.close()
+    for fd in (asked_fd, answers_fd):
         os.close(fd)
 
 
 def test_it_reads_only_between_begin_and_end(pipe: Pipe) -> None:
-    listener = Listener(pipe.channel, pipe.take)
+    listener = pipe.listen()
     pipe.ask(Recall())
     assert pipe.channel.read() == [Recall()]
     listener.begin()
@@ -67,7 +89,7 @@ def test_it_reads_only_between_begin_and_end(pipe: Pipe) -> None:
 
 
 def test_it_can_begin_and_end_any_number_of_times(pipe: Pipe) -> None:
-    listener = Listener(pipe.channel, pipe.take, at_once)
+    listener = pipe.listen(at_once)
     seen: list[ToChild] = []
     for number in range(500):
         listener.begin()
@@ -95,7 +117,7 @@ def test_it_reads_beside_a_job_that_runs_from_one_look_to_the_next(pipe: Pipe) -
         go_on.release()
         assert paused.acquire(timeout=DEADLINE_S)
 
-    listener = Listener(pipe.channel, pipe.take, pause)
+    listener = pipe.listen(pause)
     listener.begin()
     pipe.ask(Recall())
     assert paused.acquire(timeout=DEADLINE_S)
@@ -112,7 +134,7 @@ def test_it_reads_beside_a_job_that_runs_from_one_look_to_the_next(pipe: Pipe) -
 
 def test_only_the_first_message_during_a_job_waits(pipe: Pipe) -> None:
     pauses: list[float] = []
-    listener = Listener(pipe.channel, pipe.take, pauses.append)
+    listener = pipe.listen(pauses.append)
     listener.begin()
     for number in range(3):
         pipe.ask(Cancel(number, ""))
@@ -121,11 +143,11 @@ def test_only_the_first_message_during_a_job_waits(pipe: Pipe) -> None:
     assert pauses == [POLL_S]
 
 
+@pytest.mark.skipif(not hasattr(select, "epoll"), reason="this machine has no epoll")
+@pytest.mark.parametrize("pipe", ["epoll"], indirect=True)
 def test_jobs_without_messages_never_wake_it(pipe: Pipe) -> None:
-    if not hasattr(vars(channel)["select"], "epoll"):
-        pytest.skip("only epoll can be changed by another thread")
     pauses: list[float] = []
-    listener = Listener(pipe.channel, pipe.take, pauses.append)
+    listener = pipe.listen(pauses.append)
     for _ in range(20):
         pipe.ask(Recall())  # as the next job does, it arrives at an idle child
         assert not pipe.news.acquire(timeout=0.001)
@@ -142,7 +164,7 @@ def test_it_does_not_wait_for_a_message_that_the_main_thread_has_taken(pipe: Pip
         paused.release()
         go_on.acquire()
 
-    listener = Listener(pipe.channel, pipe.take, pause)
+    listener = pipe.listen(pause)
     listener.begin()
     pipe.ask(Recall())
     assert paused.acquire(timeout=DEADLINE_S)
@@ -156,10 +178,7 @@ def test_it_does_not_wait_for_a_message_that_the_main_thread_has_taken(pipe: Pip
 
 
 def test_the_end_of_the_pipe_is_told(pipe: Pipe) -> None:
-    listener = Listener(pipe.channel, pipe.take)
-    listener.begin()
-    os.close(pipe.asks_fd)
-    pipe.wait()
+    listener = pipe.listen()
+    pipe.close()
     assert pipe.taken == [None]
     listener.end()
-    pipe.asks_fd = os.open(os.devnull, os.O_WRONLY)  # for the fixture to close
