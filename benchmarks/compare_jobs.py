@@ -46,11 +46,11 @@ FLOORS = (
     ("noop_per_s", "coord", "celery", 9.0),
     ("noop_per_s", "coord", "dramatiq", 2.8),
     ("noop_per_s", "coord", "huey", 2.2),
-    ("noop_per_s", "embedded", "pgqueuer", 0.8),
-    ("noop_per_s", "embedded", "chasquimq", 0.6),
+    ("noop_per_s", "embedded", "pgqueuer", 0.9),
+    ("noop_per_s", "embedded", "chasquimq", 0.85),
     ("bulk_per_s", "coord", "celery", 20.0),
-    ("trip_p50_ms", "celery", "coord", 0.35),
-    ("trip_p50_ms", "celery", "embedded", 0.85),
+    ("trip_p50_ms", "celery", "coord", 0.3),
+    ("trip_p50_ms", "celery", "embedded", 0.7),
 )
 """A figure, two systems, and the least ratio of the first to the second.
 

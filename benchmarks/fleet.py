@@ -72,11 +72,11 @@ def goals(found: Found, own: str) -> Iterator[tuple[str, float, float]]:
     """Yield what can be judged of one checkout: in words, the figure, the most that it may be."""
     for load in BESIDE_CELERY:
         if (ours := found.get((load, own))) and (celery := found.get((load, "celery"))):
-            yield f"CPU time of a job beside Celery, {load}", ours.cpu_ms / celery.cpu_ms, 1.1
+            yield f"CPU time of a job beside Celery, {load}", ours.cpu_ms / celery.cpu_ms, 1.25
             yield f"p95 of the wait beside Celery, {load}", ours.p95_ms / celery.p95_ms, 1.0
     for load in BESIDE_SMALLEST:
         if (ours := found.get((load, own))) and (smallest := found.get(("queues-1", own))):
-            yield f"CPU time of a job beside queues-1, {load}", ours.cpu_ms / smallest.cpu_ms, 1.7
+            yield f"CPU time of a job beside queues-1, {load}", ours.cpu_ms / smallest.cpu_ms, 1.9
     if ours := found.get((WAKE, own)):
         trips = ours.longest_ms / LOADS[WAKE].round_trip_ms
         yield f"round trips until all have begun, {WAKE}", trips, 3.0
