@@ -19,6 +19,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
+from coord.workers.jobs import attempts
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job, enqueued_revision
 from coord.workers.jobs.keys import KeyLayout
@@ -37,7 +38,7 @@ _Pages = AsyncGenerator[tuple[list[Job], int], None]
 
 def is_returned(kv: KeyValue, job: Job) -> bool:
     """Tell whether a waiting job with the key `kv` was claimed since its enqueuing or replay."""
-    return kv.claims > 0 or job.was_claimed or job.was_started
+    return kv.claims > 0 or attempts.was_claimed(job)
 
 
 @frozen

@@ -65,6 +65,11 @@ def is_started(job: Job) -> bool:
     return job.started_claim > 0
 
 
+def was_claimed(job: Job) -> bool:
+    """Tell whether a waiting job shows a claim since its enqueuing or replay, started or not."""
+    return job.was_claimed or job.was_started or job.was_lost
+
+
 def is_in_company(job: Job) -> bool:
     """Tell whether a crash of its run would say nothing against a job."""
     return job.started_in_company or not job.started_claim

@@ -13,6 +13,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs import attempts
 from coord.workers.jobs.error_kinds import without_entry
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.keys import KeyLayout
@@ -136,7 +137,7 @@ def join(
     if not is_later:
         job = msgspec.structs.replace(
             job, limits=waiting.limits, due_unix_ms=waiting.due_unix_ms, metered=waiting.metered,
-            was_claimed=waiting.was_claimed or waiting.was_started,
+            was_claimed=attempts.was_claimed(waiting),
             in_line_revision=waiting.in_line_revision, costs=waiting.costs,
         )  # fmt: skip
         steps.append(ops.put(kv.key, encode_job(job)))

@@ -20,6 +20,7 @@ from coord.simulation.jobs.job_rules import JobRules
 from coord.simulation.jobs.loss_rules import LossRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
+from coord.workers.gates.released import Release
 from coord.workers.jobs import attempts, losses
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Attempt, decode_job
@@ -139,6 +140,27 @@ async def test_a_lost_claim_is_free_unless_a_single_attempt_may_have_begun_witho
         ending = await shop.store.wait(job)
     assert (ending.state, ending.attempt) == (state, 1)
     assert len(await shop.started()) == (state is State.DONE)
+
+
+@pytest.mark.parametrize("attempts_max", [1, 5])
+@in_loop
+async def test_a_job_that_is_lost_before_its_start_and_then_parked_still_passes_its_gate(
+    cluster: LocalCluster, attempts_max: int
+) -> None:
+    shop = Shop(cluster)
+    job = await shop.enqueue("a", attempts_max=attempts_max)
+    client, places = shop.store.client, shop.store.places
+
+    async def waiting(place: bytes) -> tuple[KeyValue, Job]:
+        (kv,) = (await client.get(place, prefix=True)).kvs
+        return kv, decode_job(kv.value) or Job("")
+
+    at, release = places.queue("default"), Release(returned=True)
+    assert not release.covers(*await waiting(at.ready))
+    await shop.lose(with_tombstone=True)
+    move = revoke(places, job, *await waiting(at.ready), ("db",))
+    await client.txn(move.compare, move.ops)
+    assert release.covers(*await waiting(at.parked))
 
 
 @pytest.mark.parametrize("times", [1, 2])
