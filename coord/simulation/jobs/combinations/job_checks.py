@@ -104,9 +104,10 @@ def _check_spawned(record: Record, start: Start, made: list[Trail]) -> None:
     pending = next((trail for trail in trails if trail.first.label == start.spawned), None)
     if pending is not None and pending.last.state is not None:
         return
-    decided = done.revision if pending is None else pending.last.revision
+    dropped = done.revision if pending is None else pending.last.revision
     rivals = (each for each in trails if each is not pending and _shares_key(record, request, each))
-    if not any(_has_key(each, decided) for each in rivals):
+    # The steward decides by a read, at some time between the spawn and its deletion.
+    if not any(_has_key(each, at) for each in rivals for at in range(done.revision, dropped + 1)):
         raise Violation(f"{start.job} is done, and has not spawned {start.spawned}")
 
 
