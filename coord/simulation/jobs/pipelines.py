@@ -21,7 +21,7 @@ from coord.workers.errors import (
     UnknownPipeline,
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
-from coord.workers.jobs.job import Backoff, decode_ending
+from coord.workers.jobs.job import Backoff, JobId, decode_ending
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import PIPELINE_GROUPS
 from coord.workers.pipelines.keys import PipelineKeys, group_of, stage_of
@@ -238,6 +238,7 @@ class PipelineLog:
         self._specs: dict[str, Pipeline] = {}
         self._has_ended: dict[str, bool] = {}
         self._open: dict[str, set[str]] = defaultdict(set)
+        self._deleted_at: dict[bytes, set[int]] = defaultdict(set)
 
     def take(self, event: Event) -> None:
         """Check one event.
@@ -249,6 +250,7 @@ class PipelineLog:
         if kv.key.startswith(self._space.groups + PIPELINE_GROUPS.encode()):
             self._take_job(event)
         if event.kind is not EventKind.PUT:
+            self._deleted_at[kv.key].add(kv.mod_revision)
             return
         last = kv.key.rpartition(b"/")[2].decode()
         if kv.key.startswith(places.specs):
@@ -298,9 +300,16 @@ class PipelineLog:
             is_other_failure = when != "success" and stop.stage not in ("", stage)
             is_spared = is_other_failure or (when == "always" and stop.is_soft)
             if ending.token > revision and not is_spared:
-                if ending.started_unix_ms:
+                if ending.started_unix_ms and not self._has_outlived_lease(kv, ending.worker):
                     raise Violation(f"{kv.key!r} began after {stop} at revision {revision}")
                 self.dropped += 1
+
+    def _has_outlived_lease(self, ended: KeyValue, worker: str) -> bool:
+        """Tell whether a worker has lost a job with its lease; it claims one that runs on again."""
+        job = JobId.parse(ended.key.rpartition(b"/")[2].decode())
+        held = self._space.queue(job.queue).held + f"{worker}/{job.item}".encode()
+        entry = self._space.workers + worker.encode()
+        return bool(self._deleted_at[held] & self._deleted_at[entry])
 
     def _take_job(self, event: Event) -> None:
         prefix = self._space.groups

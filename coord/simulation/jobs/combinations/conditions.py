@@ -78,6 +78,7 @@ class Moment:
     Attributes:
         is_strict: whether a job has waited only since its last move; `Waited` may count so.
         batch: for a closed batch gate, its queue and the jobs in line that it holds back.
+        counted: the jobs that had ended by this revision were counted for an earlier opening.
     """
 
     history: History
@@ -87,6 +88,7 @@ class Moment:
     pipeline: str = ""
     is_strict: bool = False
     batch: tuple[str, Sequence[Trail]] = ("", ())
+    counted: int = 0
 
     def holds(self, condition: Condition) -> bool:
         """Tell whether a condition is true."""
@@ -100,7 +102,8 @@ class Moment:
                 return len(self._in_line(queue)) >= at_least
             case QueueSize(queue, at_least, place):
                 states = _STATES.get(place) or (State(place),)
-                return len(history.jobs(revision, *states, queue=queue)) >= at_least
+                found = history.jobs(revision, *states, queue=queue)
+                return sum(it.is_open or it.revision > self.counted for _, it in found) >= at_least
             case Waited(queue, for_ms):
                 stays = self._in_line(queue)
                 return any(self._since_ms(stay) + for_ms <= self.now_ms for stay in stays)

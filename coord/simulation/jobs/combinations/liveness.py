@@ -5,7 +5,9 @@ these reasons, and none that is false. Gates and stages are checked likewise.
 """
 
 from collections.abc import Iterator
+from itertools import pairwise
 
+from coord.protocol.model import EventKind
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.application import FAR_MS
 from coord.simulation.jobs.combinations.conditions import Moment, jobs_of, runs
@@ -17,14 +19,16 @@ from coord.simulation.jobs.combinations.gate_checks import (
     spec_of,
     unreleased,
 )
-from coord.simulation.jobs.combinations.history import PLACES, Trail, run_ms
+from coord.simulation.jobs.combinations.history import IN_LINE, PLACES, Trail, run_ms
 from coord.simulation.jobs.combinations.job_checks import serves
 from coord.simulation.jobs.combinations.limit_checks import ahead_of
 from coord.simulation.jobs.combinations.plan import SIGNAL
 from coord.simulation.jobs.combinations.record import Record
 from coord.simulation.jobs.schedule_programs import LoopTimer
+from coord.workers.flows.records import UNDOING
 from coord.workers.gates.conditions import Evaluation
 from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.durable import RECORDS, FlowKeys
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.job_explanation import JobExplanation, explain_job
@@ -88,6 +92,9 @@ class Rest:
     def _reasons(self, trail: Trail) -> Iterator[_Reason]:
         """Yield all that rightly keeps a job from running."""
         stay, queue = trail.last, trail.id.queue
+        if stay.state is State.LATER and self._is_in_doubt(trail):
+            yield "fix", ""
+            return
         if stay.state is State.HELD or self._is_to_be_cancelled(trail):
             return
         if stay.state is State.LATER and not self._sleeps(trail):
@@ -112,6 +119,22 @@ class Rest:
             each.job == trail.id and each.answer is State.HELD and each.asked_revision > replayed
             for each in self._record.cancels
         )
+
+    def _is_in_doubt(self, trail: Trail) -> bool:
+        """Tell whether a durable function is suspended, and had a run that was cut short."""
+        moves = pairwise(stay.state for stay in trail.stays)
+        was_cut_short = any(before is State.HELD and after in IN_LINE for before, after in moves)
+        keys = FlowKeys(PLACES, trail.id)
+        if not (was_cut_short and self._put_at(keys.suspension)):
+            return False
+        undoing = keys.prefix + (RECORDS + UNDOING).encode()  # only an undo outlasts a cancel
+        return self._put_at(undoing) > 0 or not self._is_to_be_cancelled(trail)
+
+    def _put_at(self, key: bytes) -> int:
+        """Return the revision of the last write of a key; 0 if it does not exist."""
+        log = reversed(self._record.cluster.log.values())
+        last = next((event for events in log for event in events if event.kv.key == key), None)
+        return last.kv.mod_revision if last and last.kind is EventKind.PUT else 0
 
     def _sleeps(self, trail: Trail) -> bool:
         """Tell whether a job has asked for a time that has not come, or awaits what has not."""
@@ -177,7 +200,6 @@ class Rest:
 
     async def _check_pipeline(self, made: str, run: Run) -> list[str]:
         told, counted = await self._store.explain(made), []
-        moment = Moment(self._history, self._revision, self._now_ms, pipeline=made)
         spec = spec_of(self._history, made)
         has_jobs = {
             stage.name: any(
@@ -187,6 +209,11 @@ class Rest:
         }
         for stage in spec.stages:
             state, explained = run.stages[stage.name].state, told.stage(stage.name)
+            mark = PLACES.openings(run.schedule) + f"mark/{stage.name}".encode()
+            counted_at = self._put_at(mark) if run.schedule else 0
+            moment = Moment(
+                self._history, self._revision, self._now_ms, pipeline=made, counted=counted_at
+            )
             if has_jobs[stage.name] != bool(explained.open):
                 what = None
             elif has_jobs[stage.name]:

@@ -45,6 +45,9 @@ class _Run:
     due_unix_ms: int
     is_backfill: bool
     is_exclusive: bool
+    revision: int
+    retries: int
+    """Those that its pipeline had at its firing; a backfill continues a pipeline by a retry."""
 
 
 class ScheduleLog:
@@ -127,9 +130,19 @@ class ScheduleLog:
                 raise Violation(f"{fired} is not next of {self._to_fill} in {self._backfill}")
             del self._to_fill[0]
             max_running = self._backfill.max_running
-        if max_running and len(others := self._blocking()) >= max_running:
+        blocking = self._blocking()
+        others = [run for run in blocking if run.id != fired.job_id]
+        if max_running and len(others) >= max_running:
             raise Violation(f"{fired} overlaps {others}")
-        self._runs.append(_Run(fired.number, fired.job_id, due, is_backfill, max_running > 0))
+        own = (run for run in blocking if run.id == fired.job_id)
+        keeps_turn = any(self._state(run, self._revision - 1) == "running" for run in own)
+        pipeline = pipelines_at(self._record.history, self._revision).get(fired.job_id)
+        is_exclusive, retries = max_running > 0 or keeps_turn, pipeline.retries if pipeline else 0
+        self._runs.append(
+            _Run(
+                fired.number, fired.job_id, due, is_backfill, is_exclusive, self._revision, retries
+            )
+        )
 
     def _check_retry(self, pipeline: str) -> None:
         blocking = self._blocking()
@@ -137,7 +150,8 @@ class ScheduleLog:
             raise Violation(f"the retry of {pipeline} overlaps: {blocking}")
 
     def _blocking(self) -> list[_Run]:
-        return [run for run in self._runs if self._is_blocking(run)]
+        latest = {run.id: run for run in self._runs}  # it stands for those that it continues
+        return [run for run in latest.values() if self._is_blocking(run)]
 
     def _is_blocking(self, run: _Run) -> bool:
         if self._state(run, self._revision) != "running":
@@ -146,7 +160,7 @@ class ScheduleLog:
         if isinstance(run.id, JobId):  # a replayed job does not block its schedule
             return run.is_exclusive and not history.trails[run.id].replayed(self._revision)
         pipeline = pipelines_at(history, self._revision)[run.id]
-        return not pipeline.may_overlap if pipeline.retries else run.is_exclusive
+        return not pipeline.may_overlap if pipeline.retries > run.retries else run.is_exclusive
 
     def _note_cancels(self, changed: dict[bytes, bytes]) -> None:
         for run in self._runs:
@@ -177,7 +191,9 @@ class ScheduleLog:
     def _check_history(self, run: _Run) -> None:
         value = self._outcomes.get(PLACES.run_outcome(self._name, run.number), b"")
         outcome = decode(value, RunOutcome) or RunOutcome("running")
-        if outcome.state != (state := self._state(run, self._revision)):
+        # A run that a later one has continued keeps the outcome that it had until then.
+        later = (it.revision for it in self._runs if it.id == run.id and it.number > run.number)
+        if outcome.state != (state := self._state(run, next(later, self._revision + 1) - 1)):
             raise Violation(f"{run} is {state}, and its history says {outcome}")
         # A repair continues a pipeline under a new number; its earlier jobs keep the old one.
         own = {(it.number, it.due_unix_ms) for it in self._runs if it.id == run.id}
