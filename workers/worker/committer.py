@@ -377,12 +377,13 @@ class Committer:
         if isinstance(error, Refused) and self._leases.forget_if_lost(error):
             self._check_session()
             # Either the session's lease has ended, or one of those under which results are kept.
-            # The latter are replaced first; if that does not help, it is the session's.
+            # The latter are replaced, and can end again on the way to a slow cluster. So only the
+            # session's renewal can tell that it is lost.
             if batch.refusals < self._refusals:
                 return  # sent before the leases were replaced
             self._refusals += 1
             if self._refusals > 1:
-                raise SessionLost from error
+                self._pause(error)
             return
         if not isinstance(error, Misuse | Refused):
             raise error

@@ -230,6 +230,28 @@ async def test_two_refusals_for_one_ended_lease_of_results_do_not_end_the_sessio
     assert owner.settlements == [Settled.DONE, Settled.DONE]
 
 
+@in_loop
+async def test_leases_of_results_that_end_one_after_another_do_not_end_the_session(
+    store: JobStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(committer_module, "RETRY_S", 0)
+    held, owner, txn = await claimed(store, Job("f")), Owner(), store.client.txn
+    refusals = [error_from(ErrorCode.LEASE_NOT_FOUND) for _ in range(3)]
+
+    async def refusing(*args, **kwargs):
+        if refusals:
+            raise refusals.pop()
+        return await txn(*args, **kwargs)
+
+    monkeypatch.setattr(store.client, "txn", refusing)
+    async with store.client.session() as session, asyncio.TaskGroup() as group:
+        committer = Committer(store.client, session, PLACES, "w", WallTimer(), owner)
+        committer.open(group)
+        committer.settle(held, done(held))
+        await committer.wait_idle()
+    assert (refusals, owner.settlements) == ([], [Settled.DONE])
+
+
 @pytest.mark.parametrize(
     ("full", "is_busy", "sent"),
     [(100, False, IN_FLIGHT_MAX), (100, True, 1), (2, True, FULL_IN_FLIGHT_MAX)],
