@@ -231,6 +231,7 @@ class PipelineLog:
         self.dues: dict[tuple[str, ...], str] = {}
         self.dropped = 0
         self._stops: dict[str, list[tuple[Stop, int]]] = defaultdict(list)
+        self._retries: Counter[str] = Counter()
         self._may_overlap = may_overlap
         self._space = places
         self._places = PipelineKeys(places)
@@ -276,6 +277,9 @@ class PipelineLog:
         run = decode_run(kv.value)
         for name, at in run.stages.items() if run else ():
             self._has_ended[group_of(made, name)] = at.state in STAGE_ENDED
+        if run is not None and run.retries > self._retries[made]:
+            self._retries[made] = run.retries
+            self._stops.pop(made, None)  # a retry lifts them, also before the pipeline has ended
         if kv.version == 1:
             self._check_start(made, run)
 

@@ -1,0 +1,43 @@
+"""The check that no job of a pipeline begins after its stop."""
+
+import pytest
+
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.pipelines import PipelineLog
+from coord.workers.jobs.job import Ending, encode_ending
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelineKeys, group_of
+from coord.workers.pipelines.run import Run, encode, encode_run
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.stops import Stop
+
+SPACE = KeyLayout(b"jobs/")
+PLACES = PipelineKeys(SPACE)
+JOB = "default:500000000000002c70001"
+
+
+def read_log(*, retries_before_stop: int, retries_after_stop: int) -> None:
+    """Read the log of a pipeline whose notice of a stop is deleted, and whose job then runs."""
+    notice = Stop("p", "a job is dead", "only").notice(PLACES, JOB)
+    ending = Ending(State.DONE, "f", token=6, worker="w", started_unix_ms=1)
+    changes = [
+        (PLACES.spec("p"), encode(Pipeline("p", (Stage("only", (JobTemplate("f"),)),)))),
+        (PLACES.run("p"), encode_run(Run("p", {}, 0, retries=retries_before_stop))),
+        (notice.key, notice.value),
+        (PLACES.run("p"), encode_run(Run("p", {}, 0, retries=retries_after_stop))),
+        (notice.key, b""),
+        (SPACE.groups + f"{group_of('p', 'only')}/ended/{JOB}".encode(), encode_ending(ending)),
+    ]
+    log = PipelineLog(SPACE, may_overlap=False)
+    for revision, (key, value) in enumerate(changes, 1):
+        kind, cause = (EventKind.PUT, Cause.WRITTEN) if value else (EventKind.DELETE, Cause.DELETED)
+        log.take(Event(kind, cause, KeyValue(key, value, 1, revision, 1)))
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+def test_only_a_later_retry_lifts_the_stop_of_a_running_pipeline(retries: int) -> None:
+    read_log(retries_before_stop=retries, retries_after_stop=retries + 1)
+    with pytest.raises(Violation, match="began after"):
+        read_log(retries_before_stop=retries, retries_after_stop=retries)
