@@ -228,7 +228,7 @@ class Committer:
         except Unavailable as error:
             self._entries[:0] = batch.entries
             self._check_session()
-            self._pause(error)
+            self._pause("cluster unavailable", error)
         except CoordError as error:
             self._refused(batch, error)
 
@@ -383,7 +383,7 @@ class Committer:
                 return  # sent before the leases were replaced
             self._refusals += 1
             if self._refusals > 1:
-                self._pause(error)
+                self._pause("a lease has ended; sending the outcomes again", error)
             return
         if not isinstance(error, Misuse | Refused):
             raise error
@@ -408,8 +408,8 @@ class Committer:
         if self._session.lost.is_set():
             raise SessionLost
 
-    def _pause(self, error: BaseException) -> None:
-        log.warning("cluster unavailable", worker=self._worker, error=str(error))
+    def _pause(self, why: str, error: BaseException) -> None:
+        log.warning(why, worker=self._worker, error=str(error))
         self._paused = True
         asyncio.get_running_loop().call_later(RETRY_S, self._go_on)
 

@@ -4,6 +4,7 @@ import asyncio
 
 import msgspec
 import pytest
+from structlog.testing import capture_logs
 
 from coord.errors import ErrorCode, error_from
 from coord.protocol.limits import REQUEST_BYTES_MAX, VALUE_BYTES_MAX
@@ -247,9 +248,11 @@ async def test_leases_of_results_that_end_one_after_another_do_not_end_the_sessi
     async with store.client.session() as session, asyncio.TaskGroup() as group:
         committer = Committer(store.client, session, PLACES, "w", WallTimer(), owner)
         committer.open(group)
-        committer.settle(held, done(held))
-        await committer.wait_idle()
+        with capture_logs() as logs:
+            committer.settle(held, done(held))
+            await committer.wait_idle()
     assert (refusals, owner.settlements) == ([], [Settled.DONE])
+    assert {line["event"] for line in logs} == {"a lease has ended; sending the outcomes again"}
 
 
 @pytest.mark.parametrize(
