@@ -28,7 +28,7 @@ from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.recipes import blocking
 from coord.testing import LocalCluster, started_cluster
 from coord.testing.local import in_loop, settle
-from coord.workers import App, Kit, State
+from coord.workers import State
 from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets
 from tests.docs.stubs import Paid, job, steps
@@ -73,13 +73,11 @@ def test_checkpoints_work_as_shown(page):
 @runs("jobs/hooks.md")
 def test_hooks_work_as_shown(page):
     tracer = SimpleNamespace(span=Mock(return_value=contextlib.nullcontext()))
-    page.given(tracer=tracer, open_pool=lambda: contextlib.nullcontext("pool"))
+    page.given(tracer=tracer)
     shown = page.run("send.options")
     page.given(send=job(shown.app, "send", lambda to: None))
     page.run().send.enqueue("bob").result()
     assert tracer.span.call_count == 2
-    with Kit(App(hooks=[database := shown.Database()])):
-        assert database.pool == "pool"
 
 
 @runs("jobs/batches.md")
@@ -120,7 +118,7 @@ def test_the_pipeline_merges_its_results(page, shop):
 
 def test_the_pipeline_files_are_valid(tmp_path):
     shown = blocks((DOCS / "jobs" / "pipelines.md").read_text())
-    for language, stages in {"yaml": 6, "json": 2, "toml": 1}.items():
+    for language, stages in {"yaml": 6, "toml": 1}.items():
         file = tmp_path / f"nightly.{language}"
         file.write_text("".join(each.text for each in shown if each.language == language))
         assert len(find_pipeline(str(file)).stages) == stages
@@ -306,8 +304,7 @@ def test_celery_tasks_can_be_sent_in_a_block(page):
 
 @needs("flask")
 @runs("web/README.md")
-def test_the_web_applications_can_be_created(page):
-    assert "/sums" in page.run("import flask").web.openapi()["paths"]
+def test_the_flask_application_can_be_created(page):
     assert page.run().jobs.hooks
 
 

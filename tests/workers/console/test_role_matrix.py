@@ -1,6 +1,6 @@
 """Every ready-made role tries every operation by client, command and HTTP, on a real member.
 
-The table in docs/operations/users.md is the outcome. A failure prints the right row.
+The table in docs/operations/users.md is the outcome. A failure prints the right cells.
 """
 
 import json
@@ -323,6 +323,5 @@ def test_the_docs_say_who_may(users: dict[str, User], operation: Operation) -> N
         is_allowed = user.may(operation, "mail")
         assert not (is_allowed and user.may(operation, "mail.pay"))
         cells.append("own" if is_allowed else "no")
-    row = f"| {' | '.join((operation.title, *cells))} |"
-    if row not in PAGE.read_text().splitlines():
-        pytest.fail(f"{PAGE.name} lacks the row {row}")
+    rows = (line.strip("| ").split(" | ") for line in PAGE.read_text().splitlines())
+    assert [row[1:] for row in rows if operation.title in row[0].split(", ")] == [cells]
