@@ -73,11 +73,17 @@ def needs_reading(stage: Stage, run: Run) -> bool:
     return bool(store_leaves(stage.gate) or (run.schedule and signal_names_of(stage.gate)))
 
 
+def counting_for(places: KeyLayout, pipeline: Pipeline) -> list[TxnOp]:
+    """Return the operations from which on the successes that a pipeline waits for are counted."""
+    queues = success_queues(it for stage in pipeline.stages for it in counted_leaves(stage.gate))
+    return counting(places, queues)
+
+
 def awaiting(places: KeyLayout, pipeline: Pipeline) -> list[TxnOp]:
     """Return the operations that keep what the runs of a scheduled pipeline will wait for."""
-    queues = success_queues(it for stage in pipeline.stages for it in counted_leaves(stage.gate))
     awaited = sorted({it.schedule for it in pipeline.store_leaves if isinstance(it, RunDone)})
-    return [*counting(places, queues), *(ops.put(places.awaited_schedule(it)) for it in awaited)]
+    keeping = (ops.put(places.awaited_schedule(it)) for it in awaited)
+    return [*counting_for(places, pipeline), *keeping]
 
 
 def stage_triggers(places: KeyLayout, stage: Stage, run: Run) -> list[Trigger]:

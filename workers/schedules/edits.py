@@ -32,6 +32,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.unknown_fields import check_known
+from coord.workers.pipelines.run_gates import counting_for
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_large
 from coord.workers.schedules.firing import edit_skip_event
@@ -306,6 +307,7 @@ class EditContext:
             steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
         else:
             steps.append(ops.put(places.spec(name), encode(new)))
+            steps += await self._counting(new)
         return Move(
             (
                 ops.modified(places.spec(name), "==", spec.mod_revision if spec else 0),
@@ -317,13 +319,27 @@ class EditContext:
 
     async def _emitting(self, event: LifecycleEvent) -> list[TxnOp]:
         """Return the operation that logs an event; none if the role does not allow it."""
-        step = emit(self.places.space, event)
-        with if_permitted():
-            # Never true: this only asks for the permission, lest the event cost the edit.
-            await self.client.txn([ops.modified(self.places.spec(event.name), "<", 0)], [step])
-            return [step]
+        steps = [emit(self.places.space, event)]
+        if await self._is_permitted(event.name, steps):
+            return steps
         log.warning("%s; no event can tell of this", event)
         return []
+
+    async def _counting(self, schedule: Schedule) -> list[TxnOp]:
+        """Return the operations that count what its stages wait for, if the role allows them.
+
+        The steward does this too, but a worker can end jobs and drop their results before that.
+        """
+        steps = counting_for(self.places.space, schedule.pipeline) if schedule.pipeline else []
+        return steps if steps and await self._is_permitted(schedule.name, steps) else []
+
+    async def _is_permitted(self, name: str, steps: list[TxnOp]) -> bool:
+        """Tell whether the role allows some further steps, which would otherwise cost an edit."""
+        with if_permitted():
+            never = ops.modified(self.places.spec(name), "<", 0)
+            await self.client.txn([never], steps)
+            return True
+        return False
 
 
 def tell(name: str, warnings: Iterable[str], warn: Callable[[str], object] | None) -> None:

@@ -15,7 +15,7 @@ from coord.recipes.parts.timer import WallTimer
 from coord.simulation.cluster.users import user_ops, users_on
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local_cluster import started_cluster
-from coord.workers import Cron, Job, Pipeline, Schedule, Stage, roles
+from coord.workers import Cron, Job, Pipeline, QueueSize, Schedule, Stage, roles
 from coord.workers.errors import NotEnded
 from coord.workers.jobs.intervals import Cause, Interval
 from coord.workers.jobs.keys import KeyLayout
@@ -94,6 +94,21 @@ def test_the_role_runs_its_own_schedules_once_and_nothing_else(endpoints: str) -
                 await JobStore(store.client).enqueue("default", Job("push"))  # type: ignore[arg-type]
 
     asyncio.run(work())
+
+
+def test_counting_begins_with_the_edit_unless_the_role_must_leave_it_to_the_steward(
+    endpoints: str,
+) -> None:
+    stage = Stage("send", (JobTemplate("push"),), gate=QueueSize("uploads", 2, "done"))
+
+    async def is_counted_after_an_edit_by(user: str) -> bool:
+        night = Schedule.of_pipeline(f"push-{user}", Pipeline("night", (stage,)), Cron("0 9 1 1 *"))
+        async with acting(endpoints, user) as store:
+            await store.set(night)
+            return bool((await store.client.get(KeyLayout().success_total("uploads"))).kvs)
+
+    assert not asyncio.run(is_counted_after_an_edit_by("mia"))
+    assert asyncio.run(is_counted_after_an_edit_by("operator"))
 
 
 def test_a_request_counts_only_from_an_editor_of_the_schedule(endpoints: str) -> None:

@@ -24,6 +24,7 @@ from coord.workers import (
 )
 from coord.workers.gates import counts
 from coord.workers.gates.run_reads import RunHistory
+from coord.workers.schedules import chore
 
 app = App()
 broken: set[str] = set()
@@ -89,6 +90,14 @@ def test_each_night_counts_its_own_jobs_without_their_results(kit, gate, monkeyp
     app.schedules.run("load", due="2026-01-02")
     kit.run()
     assert of("load")[-1] == "02 03"
+
+
+def test_the_first_night_counts_jobs_that_end_before_the_steward_looks(kit, monkeypatch) -> None:
+    monkeypatch.setattr(chore, "awaiting", lambda places, pipeline: [])
+    schedule("load", "0 3 * * *", gate=QueueSize("uploads", 2, "done"))
+    uploading(kit, 2)
+    kit.advance(hours=4)
+    assert of("load") == ["01 03"]
 
 
 def test_a_night_that_has_waited_in_vain_keeps_its_count_for_its_repair(kit) -> None:
