@@ -87,6 +87,17 @@ def next_batch(record: Record, gate: Gate, revision: int) -> tuple[str, list[Tra
     return (gate.queue, unreleased(record, gate, revision)) if gate.rearm == "empty" else ("", [])
 
 
+def last_opening(history: History, name: str) -> int:
+    """Return the revision at which a gate has last opened; 0 if it has not since it was made."""
+    opened, openings = 0, 0
+    for revision, _ in history.changes(GATES.state(name)):
+        found = history.gate(name, revision)
+        before, openings = openings, found[1].openings if found else 0
+        if openings != before:
+            opened = revision if openings else 0
+    return opened
+
+
 def _is_behind_dead(record: Record, trail: Trail, revision: int) -> bool:
     return any(not each.is_open_at(revision) for each in ahead_of(record, trail, revision))
 

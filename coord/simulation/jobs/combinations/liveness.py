@@ -15,6 +15,7 @@ from coord.simulation.jobs.combinations.gate_checks import (
     GATE,
     awaits_stages,
     holding_back,
+    last_opening,
     next_batch,
     spec_of,
     unreleased,
@@ -185,7 +186,11 @@ class Rest:
         if state.is_open and (state.by_hand or gate.rearm == "never"):
             return
         batch = next_batch(self._record, gate, self._revision)
-        moment = Moment(self._history, self._revision, self._now_ms, gate=name, batch=batch)
+        is_holding = state.is_open and gate.rearm == "unmet"  # what has opened it still counts
+        counted = 0 if is_holding or gate.rearm == "never" else last_opening(self._history, name)
+        moment = Moment(
+            self._history, self._revision, self._now_ms, gate=name, batch=batch, counted=counted
+        )
         holds = moment.holds(gate.condition)
         if gate.rearm == "empty":
             is_needed = bool(unreleased(self._record, gate, self._revision))

@@ -145,6 +145,9 @@ class ScheduleLog:
         )
 
     def _check_retry(self, pipeline: str) -> None:
+        trails = self._record.history.trails.values()
+        if any(it.replayed(self._revision) == self._revision for it in trails):
+            return  # the retry of a single job is exempt from the overlap policy
         blocking = self._blocking()
         if len(blocking) > 1 and any(run.id == pipeline for run in blocking):
             raise Violation(f"the retry of {pipeline} overlaps: {blocking}")
