@@ -319,7 +319,7 @@ class EditContext:
 
     async def _emitting(self, event: LifecycleEvent) -> list[TxnOp]:
         """Return the operation that logs an event; none if the role does not allow it."""
-        steps = [emit(self.places.space, event)]
+        steps: list[TxnOp] = [emit(self.places.space, event)]
         if await self._is_permitted(event.name, steps):
             return steps
         log.warning("%s; no event can tell of this", event)
