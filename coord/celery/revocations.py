@@ -17,9 +17,6 @@ from functools import partial
 from typing import Any, NoReturn
 
 import msgspec
-from kombu.exceptions import KombuError
-from kombu.serialization import loads
-from kombu.utils import json as kombu_json
 
 from coord.celery.keys import TIME_DIGITS, Keys, quoted
 from coord.celery.stored_message import decode_message
@@ -47,6 +44,10 @@ def revoked_by(exchange: str, message: Mapping[str, Any]) -> list[bytes]:
     """Return the names of what a message revokes, which this process has just encoded."""
     if not exchange.endswith(".pidbox") or exchange.startswith("reply."):
         return []
+    # Imported here, so that `coord.celery` can be imported without the extra.
+    from kombu.exceptions import KombuError
+    from kombu.serialization import loads
+
     kind = message["content-type"]
     try:
         command = loads(message["body"], kind, message["content-encoding"], accept={kind})
@@ -146,6 +147,8 @@ class Revocations:
 
 def _names_of(value: bytes) -> list[tuple[int, bytes]]:
     """Return the names by which a stored message can be revoked, each with when it was sent."""
+    from kombu.utils import json as kombu_json
+
     try:
         message = decode_message(value)
         headers = kombu_json.loads(message.head).get("headers") or {}
