@@ -79,6 +79,7 @@ class Moment:
         is_strict: whether a job has waited only since its last move; `Waited` may count so.
         batch: for a closed batch gate, its queue and the jobs in line that it holds back.
         counted: the jobs that had ended by this revision were counted for an earlier opening.
+        is_past: whether it is that of a repeated due time, which need not count ended jobs again.
     """
 
     history: History
@@ -89,6 +90,7 @@ class Moment:
     is_strict: bool = False
     batch: tuple[str, Sequence[Trail]] = ("", ())
     counted: int = 0
+    is_past: bool = False
 
     def holds(self, condition: Condition) -> bool:
         """Tell whether a condition is true."""
@@ -100,6 +102,8 @@ class Moment:
                 return all(map(self.holds, parts))
             case QueueSize(queue, at_least, place) if self._means_in_line(queue, place):
                 return len(self._in_line(queue)) >= at_least
+            case QueueSize(place="done" | "dead") if self.is_past:
+                return True
             case QueueSize(queue, at_least, place):
                 states = _STATES.get(place) or (State(place),)
                 found = history.jobs(revision, *states, queue=queue)

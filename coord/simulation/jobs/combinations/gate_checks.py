@@ -171,7 +171,12 @@ def _check_pipeline(record: Record, made: str, last: Run) -> None:
         for stage in spec.stages:
             at = run.stages[stage.name]
             waited = before is None or before.stages[stage.name].state is StageState.WAITING
-            if waited and at.opened_unix_ms and at.state is not StageState.WAITING:
+            # A stage that a retry has sent back to its gate keeps the time of its last opening.
+            is_called_off = at.state is StageState.CANCELLED and (
+                before is not None and at.opened_unix_ms == before.stages[stage.name].opened_unix_ms
+            )
+            has_left = at.state is not StageState.WAITING and not is_called_off
+            if waited and at.opened_unix_ms and has_left:
                 record.counts["stages opened"] += 1
                 if awaits_stages(stage, run) or not _held(
                     record, made, stage.gate, started, revision
@@ -191,8 +196,10 @@ def _check_pipeline(record: Record, made: str, last: Run) -> None:
 def _held(record: Record, made: str, gate: Condition | None, since: int, revision: int) -> bool:
     """Tell whether the gate of a stage was true at some revision up to its opening."""
     now_ms = record.cluster.seen_ms[revision]
+    run = runs(record.history, revision)[made]
+    is_past = bool(run.schedule and run.info and (run.retries or run.info.cause == "backfill"))
     return gate is None or any(
-        Moment(record.history, each, now_ms, pipeline=made).holds(gate)
+        Moment(record.history, each, now_ms, pipeline=made, is_past=is_past).holds(gate)
         for each in range(revision, since - 1, -1)
     )
 

@@ -96,7 +96,9 @@ class Rest:
         if stay.state is State.LATER and self._is_in_doubt(trail):
             yield "fix", ""
             return
-        if stay.state is State.HELD or self._is_to_be_cancelled(trail):
+        if stay.state is State.HELD:
+            return
+        if self._is_to_be_cancelled(trail) and not self._awaits_cancelled_child(trail):
             return
         if stay.state is State.LATER and not self._sleeps(trail):
             return
@@ -142,6 +144,8 @@ class Rest:
         job = trail.last.job
         if job.due_unix_ms != UNIX_MS_MAX:
             return self._record.requests[trail.last.label].delay_ms == FAR_MS
+        if self._awaits_cancelled_child(trail):
+            return True
         starts = (each for each in self._record.starts if each.job == trail.id)
         awaits = list(filter(self._record.is_valid, starts))[-1].awaits
         if awaits is None:
@@ -150,6 +154,13 @@ class Rest:
             return all(self._history.trails[child].last.is_open for child in awaits)
         keys = self._history.keys(PLACES.signals + f"{trail.id}/{SIGNAL}/".encode())
         return all(self._history.value(key, self._revision) is None for key in keys)
+
+    def _awaits_cancelled_child(self, trail: Trail) -> bool:
+        """Tell whether the undos of a durable function wait for those of a child."""
+        if not self._put_at(FlowKeys(PLACES, trail.id).prefix + (RECORDS + UNDOING).encode()):
+            return False
+        stays = (each.last for each in self._history.trails.values())
+        return any(it.is_open and it.label.startswith(f"{trail.last.label}>child") for it in stays)
 
     def _has_worker(self, trail: Trail) -> bool:
         record, name = self._record, trail.last.job.name

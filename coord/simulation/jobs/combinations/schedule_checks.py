@@ -103,7 +103,8 @@ class ScheduleLog:
             elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
             elif key.startswith(PipelineKeys(PLACES).ended) and not changed[key]:
-                self._check_retry(key.rpartition(b"/")[2].decode())
+                is_fired = any(each.startswith(_KEYS.firings(name)) for each in changed)
+                self._check_retry(key.rpartition(b"/")[2].decode(), is_fired=is_fired)
         self._note_cancels(changed)
         is_edit = _KEYS.spec(name) in changed
         if is_edit:
@@ -144,10 +145,12 @@ class ScheduleLog:
             )
         )
 
-    def _check_retry(self, pipeline: str) -> None:
+    def _check_retry(self, pipeline: str, *, is_fired: bool) -> None:
         trails = self._record.history.trails.values()
         if any(it.replayed(self._revision) == self._revision for it in trails):
             return  # the retry of a single job is exempt from the overlap policy
+        if is_fired:
+            return  # a backfill continues it, within the bound that `_add_run` checks
         blocking = self._blocking()
         if len(blocking) > 1 and any(run.id == pipeline for run in blocking):
             raise Violation(f"the retry of {pipeline} overlaps: {blocking}")

@@ -28,6 +28,12 @@ def test_a_few_seeds_keep_every_promise() -> None:
     assert len(uncovered(totals)) < len(uncovered({})) / 2
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1642, 1781, 2251, 2621, 2872, 3411])
+def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
+    assert run_seed(seed).failure == ""
+
+
 def test_only_features_that_have_acted_are_counted() -> None:
     drawn = acted = 0
     for seed in range(8, 14):
