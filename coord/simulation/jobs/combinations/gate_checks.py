@@ -179,7 +179,7 @@ def _check_pipeline(record: Record, made: str, last: Run) -> None:
             if waited and at.opened_unix_ms and has_left:
                 record.counts["stages opened"] += 1
                 if awaits_stages(stage, run) or not _held(
-                    record, made, stage.gate, started, revision
+                    record, made, run, stage.gate, started, revision
                 ):
                     raise Violation(f"stage {stage.name} of {made} opened early ({revision})")
         if run.state in RUN_ENDED:
@@ -193,10 +193,11 @@ def _check_pipeline(record: Record, made: str, last: Run) -> None:
     record.counts[f"pipelines {last.state.value} in the end"] += 1
 
 
-def _held(record: Record, made: str, gate: Condition | None, since: int, revision: int) -> bool:
+def _held(
+    record: Record, made: str, run: Run, gate: Condition | None, since: int, revision: int
+) -> bool:
     """Tell whether the gate of a stage was true at some revision up to its opening."""
     now_ms = record.cluster.seen_ms[revision]
-    run = runs(record.history, revision)[made]
     is_past = bool(run.schedule and run.info and (run.retries or run.info.cause == "backfill"))
     return gate is None or any(
         Moment(record.history, each, now_ms, pipeline=made, is_past=is_past).holds(gate)

@@ -130,8 +130,11 @@ class Rest:
         keys = FlowKeys(PLACES, trail.id)
         if not (was_cut_short and self._put_at(keys.suspension)):
             return False
-        undoing = keys.prefix + (RECORDS + UNDOING).encode()  # only an undo outlasts a cancel
-        return self._put_at(undoing) > 0 or not self._is_to_be_cancelled(trail)
+        # Only an undo outlasts a cancel.
+        return self._is_undoing(trail) or not self._is_to_be_cancelled(trail)
+
+    def _is_undoing(self, trail: Trail) -> bool:
+        return self._put_at(FlowKeys(PLACES, trail.id).prefix + (RECORDS + UNDOING).encode()) > 0
 
     def _put_at(self, key: bytes) -> int:
         """Return the revision of the last write of a key; 0 if it does not exist."""
@@ -157,7 +160,7 @@ class Rest:
 
     def _awaits_cancelled_child(self, trail: Trail) -> bool:
         """Tell whether the undos of a durable function wait for those of a child."""
-        if not self._put_at(FlowKeys(PLACES, trail.id).prefix + (RECORDS + UNDOING).encode()):
+        if not self._is_undoing(trail):
             return False
         stays = (each.last for each in self._history.trails.values())
         return any(it.is_open and it.label.startswith(f"{trail.last.label}>child") for it in stays)

@@ -94,6 +94,8 @@ class ScheduleLog:
     def _feed(self, events: Sequence[Event]) -> None:
         name = self._name
         changed = {e.kv.key: e.kv.value if e.kind is EventKind.PUT else b"" for e in events}
+        # If a backfill continues a pipeline, `_add_run` checks its bound instead of the overlap.
+        is_fired = any(key.startswith(_KEYS.firings(name)) for key in changed)
         for event in events:
             key = event.kv.key
             if key.startswith(_KEYS.firings(name)) and event.is_create:
@@ -102,9 +104,8 @@ class ScheduleLog:
                 self._outcomes[key] = changed[key]
             elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
-            elif key.startswith(PipelineKeys(PLACES).ended) and not changed[key]:
-                is_fired = any(each.startswith(_KEYS.firings(name)) for each in changed)
-                self._check_retry(key.rpartition(b"/")[2].decode(), is_fired=is_fired)
+            elif key.startswith(PipelineKeys(PLACES).ended) and not (changed[key] or is_fired):
+                self._check_retry(key.rpartition(b"/")[2].decode())
         self._note_cancels(changed)
         is_edit = _KEYS.spec(name) in changed
         if is_edit:
@@ -145,12 +146,10 @@ class ScheduleLog:
             )
         )
 
-    def _check_retry(self, pipeline: str, *, is_fired: bool) -> None:
+    def _check_retry(self, pipeline: str) -> None:
         trails = self._record.history.trails.values()
         if any(it.replayed(self._revision) == self._revision for it in trails):
             return  # the retry of a single job is exempt from the overlap policy
-        if is_fired:
-            return  # a backfill continues it, within the bound that `_add_run` checks
         blocking = self._blocking()
         if len(blocking) > 1 and any(run.id == pipeline for run in blocking):
             raise Violation(f"the retry of {pipeline} overlaps: {blocking}")
