@@ -307,7 +307,8 @@ class EditContext:
             steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
         else:
             steps.append(ops.put(places.spec(name), encode(new)))
-            steps += await self._counting(new)
+            if old is None or old.pipeline != new.pipeline:
+                steps += await self._counting(new)
         return Move(
             (
                 ops.modified(places.spec(name), "==", spec.mod_revision if spec else 0),

@@ -92,8 +92,13 @@ def test_each_night_counts_its_own_jobs_without_their_results(kit, gate, monkeyp
     assert of("load")[-1] == "02 03"
 
 
-def test_the_first_night_counts_jobs_that_end_before_the_steward_looks(kit, monkeypatch) -> None:
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_the_first_night_counts_jobs_that_end_before_the_steward_looks(
+    kit, monkeypatch, is_edited
+) -> None:
     monkeypatch.setattr(chore, "awaiting", lambda places, pipeline: [])
+    if is_edited:
+        schedule("load", "0 3 * * *")
     schedule("load", "0 3 * * *", gate=QueueSize("uploads", 2, "done"))
     uploading(kit, 2)
     kit.advance(hours=4)
