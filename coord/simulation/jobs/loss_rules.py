@@ -4,6 +4,7 @@
    leaves at most two announced last attempts for each slot without a verdict.
 2. A job with one attempt does not run again after a lost claim under which it had begun.
 3. A worker that goes on never gives up claims that the cluster still has.
+4. The loss of a worker that has started several suspects uses up the last attempt of none.
 """
 
 from collections import Counter, defaultdict
@@ -37,12 +38,17 @@ class LossRules:
         self._announced: dict[JobId, bool] = {}
         """The held jobs whose start was announced, with whether it is their last attempt."""
         self._lost_announced: Counter[JobId] = Counter()
+        self._suspects: set[JobId] = set()
+        """The held jobs whose start was announced after a crash."""
+        self._lost_among_suspects: dict[JobId, bool] = {}
+        """Whether a job was one of several suspects when it was last lost."""
         self._workers: dict[bytes, WorkerEntry] = {}
         self._given_up: dict[tuple[str, int, int], list[JobId]] = {}
 
     def feed(self, events: Iterable[Event]) -> None:
         """Take the events of one revision."""
         lost: defaultdict[str, dict[JobId, bool]] = defaultdict(dict)
+        suspects: defaultdict[str, set[JobId]] = defaultdict(set)
         ended: list[tuple[WorkerEntry, Cause]] = []
         for event in events:
             if event.kv.key.startswith(self._places.workers):
@@ -56,9 +62,15 @@ class LossRules:
                 is_last = self._announced.pop(spot.job, False)
                 if event.cause is Cause.GIVEN_BACK:
                     lost[spot.of][spot.job] = is_last
+                    suspects[spot.of] |= self._suspects & {spot.job}
                     self.lost[spot.job] += 1
                     self._lost_announced[spot.job] += was_announced
                     self.counts["claims lost without an announced start"] += not was_announced
+                self._suspects.discard(spot.job)
+        for name, together in suspects.items():
+            self._lost_among_suspects |= {
+                job_id: len(together) > 1 and job_id in together for job_id in lost[name]
+            }
         for worker, cause in ended:
             jobs = lost[worker.name]
             if sum(jobs.values()) > 2 * worker.slots:
@@ -79,6 +91,8 @@ class LossRules:
             is_dead = ending.state is State.DEAD and ending.cause.startswith(LOST)
             self.counts["dead in doubt"] += is_dead
             self.counts["dead in doubt, and never begun"] += is_dead and not started
+            if is_dead and entry.job.attempts_max > 1 and self._lost_among_suspects[job_id]:
+                wrong.append(f"{job_id} is dead, but did not run apart: {ending}")
             may_start = self._claims[job_id] - self.lost[job_id]
             is_single = entry.job.attempts_max == 1 and not entry.job.is_durable
             if is_single and ending.state is State.DONE and started > may_start + entry.replays:
@@ -98,6 +112,7 @@ class LossRules:
         self._claims[job_id] += event.kv.version == 1
         if job is not None and job.started_claim == event.kv.claims:
             self._announced[job_id] = job.tries + event.kv.claims >= job.attempts_max
+            self._suspects.update([job_id] if job.crashes else [])
 
     def _on_registry(self, event: Event) -> list[tuple[WorkerEntry, Cause]]:
         """Return the worker that an event ends, if any."""

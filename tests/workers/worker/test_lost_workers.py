@@ -67,6 +67,13 @@ class Shop:
         await settle(400)
         return [self.starts.get_nowait() for _ in range(self.starts.qsize())]
 
+    def breaches(self, starts: dict[str, int]) -> list[str]:
+        jobs, rules = JobRules(self.store.places), LossRules(self.store.places)
+        for events in self.cluster.store.events(1, self.cluster.store.revision):
+            jobs.feed(events)
+            rules.feed(events)
+        return rules.judge(jobs.jobs, starts)
+
     @asynccontextmanager
     async def doomed(
         self, slots: int, *, short: bool = False, **more: Any
@@ -204,11 +211,7 @@ async def test_the_rules_notice_a_single_attempt_that_runs_again(
     shop.go.set()
     async with shop.doomed(1):
         await shop.store.wait(job)
-    jobs, rules = JobRules(shop.store.places), LossRules(shop.store.places)
-    for events in cluster.store.events(1, cluster.store.revision):
-        jobs.feed(events)
-        rules.feed(events)
-    wrong = rules.judge(jobs.jobs, {job: len(starts + await shop.started())})
+    wrong = shop.breaches({job: len(starts + await shop.started())})
     assert any("ran again" in each for each in wrong) is not is_recorded
 
 
@@ -240,6 +243,40 @@ async def test_jobs_that_were_lost_together_run_apart(cluster: LocalCluster) -> 
     async with shop.doomed(4):
         assert (await shop.store.wait(poison)).state is State.DEAD
         assert {(await shop.store.wait(job)).state for job in healthy} == {State.DONE}
+
+
+@pytest.mark.parametrize("is_kept_apart", [True, False])
+@in_loop
+async def test_the_rules_notice_suspects_that_die_together(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, is_kept_apart: bool
+) -> None:
+    if not is_kept_apart:
+        monkeypatch.setattr(Suspects, "admit", lambda self, held, slots: True)
+        monkeypatch.setattr(Suspects, "is_apart", lambda self, held: True)
+    shop = Shop(cluster)
+    first, _ = [await shop.enqueue(name, attempts_max=2) for name in "ab"]
+    for _ in range(2):
+        async with shop.doomed(4):
+            await shop.started()
+    async with shop.doomed(4):
+        assert (await shop.store.wait(first)).state is State.DEAD
+    assert any("did not run apart" in each for each in shop.breaches({})) is not is_kept_apart
+
+
+@in_loop
+async def test_a_short_job_with_two_attempts_is_dead_after_its_third_loss(
+    cluster: LocalCluster,
+) -> None:
+    shop = Shop(cluster)
+    job = await shop.enqueue("a", attempts_max=2)
+    for attempt in (1, 1, 2):  # its first start has no record
+        async with shop.doomed(4, short=True):
+            assert await shop.started() == [("a", attempt, None)]
+    async with shop.doomed(4):
+        ending = await shop.store.wait(job)
+    assert (ending.state, ending.attempt) == (State.DEAD, 2)
+    assert ending.cause.startswith("its worker was lost 2 times")
+    assert not shop.breaches({job: 3})
 
 
 @in_loop

@@ -38,6 +38,13 @@ def _draw(number: int, luck: Random) -> NewJob:
     return function.call(number, sleep_ms=sleep_ms).new_job(WallTimer().now_unix_ms())
 
 
+def is_due_to_losses(attempts_max: int, starts: int, lost_claims: int, *, is_dead: bool) -> bool:
+    """Tell whether lost claims explain all starts of a job that never fails, and its death."""
+    if is_dead:
+        return max(attempts_max, starts) <= lost_claims
+    return starts <= lost_claims + 1
+
+
 class Drill:
     """Enqueues a backlog in as many parts as there are faults; each fault strikes amid its part."""
 
@@ -95,17 +102,14 @@ class Drill:
         for job_id, entry in found.items():
             ending, started = entry.endings[-1], starts.get(job_id, 0)
             kind = f"{entry.job.name}, max_attempts={entry.job.attempts_max}"
-            is_dead, is_poison = entry.state is State.DEAD, entry.job.name == "poison"
+            is_dead, lost = entry.state is State.DEAD, losses.lost[job_id]
             counts["done"] += not is_dead
             if is_dead:
                 counts[f"dead: {kind}, started {started} times: {ending.cause}"] += 1
             elif started > 1:
-                counts[f"repeated: {kind}: {LOST if losses.lost[job_id] else 'no cause'}"] += 1
-            may_be_dead = is_poison or (entry.job.attempts_max == 1 and losses.lost[job_id] > 0)
-            if (is_dead and not may_be_dead) or (
-                not is_poison and started > 1 + losses.lost[job_id]
-            ):
-                wrong.append(f"{job_id} has started {started} times, and ended so: {ending}")
+                counts[f"repeated: {kind}: {LOST if lost else 'no cause'}"] += 1
+            if not is_due_to_losses(entry.job.attempts_max, started, lost, is_dead=is_dead):
+                wrong.append(f"{job_id} had {started} starts and {lost} lost claims: {ending}")
         return counts, wrong
 
 
@@ -119,8 +123,8 @@ class Drill:
 def main(count: int, kills: int, outages: int, outage: float, ttl: float, seed: int) -> None:
     """Run jobs on three workers of four slots, amid kills, outages and one poisonous job.
 
-    An outage kills the only member for --outage seconds. The exit code is 1 if a job is dead or
-    repeated without a lost claim, or if a healthy job with several attempts is dead.
+    An outage kills the only member for --outage seconds. The exit code is 1 if a job is repeated
+    without a lost claim, or is dead with fewer of them than attempts or beside another suspect.
     """
     plan = Plan(seed, workers=3, ttl_s=ttl, preload=True)
     with (
