@@ -58,6 +58,11 @@ from coord.workers.timetable.times import next_due
 Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""
 
+_COUNTED_LATE = (
+    "no worker is running, and this role may not begin to count the jobs that a stage waits for; "
+    "those that end while the first worker starts count only if their results are kept"
+)
+
 log = logging.getLogger("coord.workers")
 
 
@@ -167,12 +172,13 @@ class EditContext:
         tell(new.name, await self.warnings(old, new), warn)
 
     async def warnings(self, old: Schedule | None, new: Schedule) -> list[str]:
-        """Return what an edit would send against the likely intention of its author."""
+        """Return what an edit would do against the likely intention of its author."""
+        late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
         if old is None:
-            return []
+            return late
         repeat = await self.repeat(old, new)
         lost = lost_skips(old.rule, new.rule, self.timer.now_unix_ms())
-        return [repeat.warning, *lost] if repeat else lost
+        return [repeat.warning, *lost, *late] if repeat else [*lost, *late]
 
     async def repeat(self, old: Schedule | None, new: Schedule) -> Repeat | None:
         """Return how an edit would repeat a run of the present period; None if it would not."""
@@ -307,8 +313,9 @@ class EditContext:
             steps += [ops.delete(places.spec(name)), ops.delete(places.backfill(name))]
         else:
             steps.append(ops.put(places.spec(name), encode(new)))
-            if old is None or old.pipeline != new.pipeline:
-                steps += await self._counting(new)
+            # The steward does this too, but workers can end jobs and drop their results before.
+            if (counting := self._counting(old, new)) and await self._is_permitted(name, counting):
+                steps += counting
         return Move(
             (
                 ops.modified(places.spec(name), "==", spec.mod_revision if spec else 0),
@@ -326,13 +333,20 @@ class EditContext:
         log.warning("%s; no event can tell of this", event)
         return []
 
-    async def _counting(self, schedule: Schedule) -> list[TxnOp]:
-        """Return the operations that count what its stages wait for, if the role allows them.
+    def _counting(self, old: Schedule | None, new: Schedule) -> list[TxnOp]:
+        """Return the operations that begin to count what the stages of a new pipeline wait for."""
+        if new.pipeline is None or (old and old.pipeline == new.pipeline):
+            return []
+        return counting_for(self.places.space, new.pipeline)
 
-        The steward does this too, but a worker can end jobs and drop their results before that.
-        """
-        steps = counting_for(self.places.space, schedule.pipeline) if schedule.pipeline else []
-        return steps if steps and await self._is_permitted(schedule.name, steps) else []
+    async def _is_counted_late(self, old: Schedule | None, new: Schedule) -> bool:
+        """Tell whether neither an edit nor a steward can begin its count now."""
+        if not (steps := self._counting(old, new)) or await self._is_permitted(new.name, steps):
+            return False
+        with if_permitted():
+            stewards = self.places.space.steward
+            return not (await self.client.get(stewards, prefix=True, count_only=True)).count
+        return True
 
     async def _is_permitted(self, name: str, steps: list[TxnOp]) -> bool:
         """Tell whether the role allows some further steps, which would otherwise cost an edit."""

@@ -111,6 +111,31 @@ def test_counting_begins_with_the_edit_unless_the_role_must_leave_it_to_the_stew
     assert asyncio.run(is_counted_after_an_edit_by("operator"))
 
 
+@pytest.mark.parametrize(
+    ("user", "has_steward", "is_warned"),
+    [("mia", False, True), ("mia", True, False), ("operator", False, False)],
+)
+def test_an_edit_warns_if_nobody_can_begin_its_count(
+    endpoints: str, user: str, has_steward: bool, is_warned: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = f"push-{user}-{has_steward}".lower()
+    stage = Stage("send", (JobTemplate("push"),), gate=QueueSize(name, 2, "done"))
+    night = Schedule.of_pipeline(name, Pipeline("night", (stage,)), Cron("0 9 1 1 *"))
+
+    async def work() -> None:
+        async with (
+            coord.aio.connect(endpoints, user="worker", password="worker") as worker,
+            acting(endpoints, user) as store,
+        ):
+            await worker.delete(KeyLayout().steward, prefix=True)
+            if has_steward:
+                await new_term(worker, KeyLayout())
+            await store.set(night)
+
+    asyncio.run(work())
+    assert caplog.text.count("may not begin to count") == is_warned
+
+
 def test_a_request_counts_only_from_an_editor_of_the_schedule(endpoints: str) -> None:
     async def work() -> None:
         async with (
