@@ -7,10 +7,17 @@ from attrs import evolve
 
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.conditions import PIPELINES, Moment, jobs_of, runs
-from coord.simulation.jobs.combinations.history import GATES, IN_LINE, History, Stay, Trail
+from coord.simulation.jobs.combinations.history import (
+    GATES,
+    IN_LINE,
+    PLACES,
+    History,
+    Stay,
+    Trail,
+    run_ms,
+)
 from coord.simulation.jobs.combinations.limit_checks import ahead_of
 from coord.simulation.jobs.combinations.record import Record
-from coord.workers.gates.conditions import Condition
 from coord.workers.gates.gate import Gate, GateState
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
@@ -23,6 +30,7 @@ from coord.workers.pipelines.run import (
     decode_run,
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import Overlap
 
 GATE = "gate-"
@@ -179,7 +187,7 @@ def _check_pipeline(record: Record, made: str, last: Run) -> None:
             if waited and at.opened_unix_ms and has_left:
                 record.counts["stages opened"] += 1
                 if awaits_stages(stage, run) or not _held(
-                    record, made, run, stage.gate, started, revision
+                    record, made, run, stage, started, revision
                 ):
                     raise Violation(f"stage {stage.name} of {made} opened early ({revision})")
         if run.state in RUN_ENDED:
@@ -193,16 +201,31 @@ def _check_pipeline(record: Record, made: str, last: Run) -> None:
     record.counts[f"pipelines {last.state.value} in the end"] += 1
 
 
-def _held(
-    record: Record, made: str, run: Run, gate: Condition | None, since: int, revision: int
-) -> bool:
+def _held(record: Record, made: str, run: Run, stage: Stage, since: int, revision: int) -> bool:
     """Tell whether the gate of a stage was true at some revision up to its opening."""
-    now_ms = record.cluster.seen_ms[revision]
-    is_past = bool(run.schedule and run.info and (run.retries or run.info.cause == "backfill"))
-    return gate is None or any(
-        Moment(record.history, each, now_ms, pipeline=made, is_past=is_past).holds(gate)
+    if stage.gate is None:
+        return True
+    now_ms, is_past = record.cluster.seen_ms[revision], _is_past(record, run, stage, revision - 1)
+    return any(
+        Moment(record.history, each, now_ms, pipeline=made, is_past=is_past).holds(stage.gate)
         for each in range(revision, since - 1, -1)
     )
+
+
+def _is_past(record: Record, run: Run, stage: Stage, revision: int) -> bool:
+    """Tell whether a stage has opened for its due time, or is repaired behind the present count."""
+    if not (run.schedule and run.info):
+        return False
+    due = run.info.due_unix_ms
+    set_at, _ = record.history.changes(ScheduleKeys(PLACES).spec(run.schedule))[0]
+    is_behind = run_ms(due) < record.cluster.seen_ms[set_at]
+    for other in runs(record.history, revision).values():
+        if other.schedule == run.schedule and other.info and (at := other.stages.get(stage.name)):
+            if other.info.due_unix_ms == due and at.opened_unix_ms:
+                return True
+            has_left = bool(at.opened_unix_ms) or at.state is not StageState.WAITING
+            is_behind |= has_left and other.info.due_unix_ms > due
+    return is_behind and (run.retries > 0 or run.info.cause in ("run", "backfill"))
 
 
 def _check_end(record: Record, made: str, spec: Pipeline, run: Run, revision: int) -> None:

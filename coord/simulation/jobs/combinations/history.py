@@ -21,7 +21,7 @@ from coord.workers.limits.rule import Limit, decode_rule
 PLACES = KeyLayout()
 GATES = GateKeys(PLACES)
 IN_LINE = (State.READY, State.PARKED)
-_KEPT = (b"gate/now/", b"pipeline/", b"signal/")  # besides queues and rules
+_KEPT = (b"gate/now/", b"pipeline/", b"schedule/spec/", b"signal/")  # besides queues and rules
 
 
 def run_ms(unix_ms: int) -> int:
