@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from coord.client.clusters import reported_members
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import (
     MachineStatus,
@@ -192,6 +193,19 @@ def test_members_are_listed_as_the_others_know_them_if_the_leader_is_out_of_reac
         "n1", "leader", -1, 300,
     )  # fmt: skip
     assert (second["name"], second["role"], second["behind"]) == ("n2", "voter", 1)
+
+
+@pytest.mark.parametrize("answers_again", [True, False])
+def test_a_leader_that_answers_late_is_asked_for_the_members_once_more(
+    coord_command: Any, answers_again: bool
+) -> None:
+    late = error_from(ErrorCode.TIMED_OUT, "no node could be reached")
+    statuses = {"tcp://c:1": REPLY}
+    members = [late, reported_members(statuses) if answers_again else late]
+    result = coord_command("member", "list", "-w", "json", members=members, statuses=statuses)
+    assert result.exit_code == (0 if answers_again else 4)
+    assert ("no node could be reached" in result.stderr) is not answers_again
+    assert len(json.loads(result.stdout)["members"]) == 2
 
 
 def test_without_any_member_the_list_says_why(coord_command: Any) -> None:
